@@ -1,7 +1,7 @@
 //! What the outcomes and attributes of agents mean to the controller.
 
 use ringbeat_agents::{Action, Attribute, Code, Outcome, Scope};
-use ringbeat_core::failover::{Act, Ended};
+use ringbeat_core::failover::{Act, Ended, Input};
 use ringbeat_core::fencing::Answer;
 use ringbeat_core::node::controller::{
     ActionResult, AttributeScope, CheckResult, Controller, ControllerInput, brings_up,
@@ -98,6 +98,8 @@ pub fn set_attribute(
     let scope = match scope {
         Scope::Passing => AttributeScope::Transient(node),
         Scope::Lasting => AttributeScope::Node(node),
+        Scope::Ban if value.is_none() => return,
+        Scope::Ban => return controller.handle(Input::Ban { instance: name }, now_ns),
         Scope::Cluster => AttributeScope::Cluster,
         Scope::NodeUtilization => AttributeScope::NodeUtilization(node),
         Scope::ResourceUtilization => AttributeScope::ResourceUtilization(node),

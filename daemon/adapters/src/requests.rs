@@ -3,6 +3,7 @@
 use ringbeat_control::{ErrorReply, Request, code};
 use ringbeat_core::failover::Input;
 use ringbeat_core::node::controller::{Controller, NodeRequest, PendingCleanup};
+use ringbeat_core::policy::signal::SignalKind;
 
 use crate::report::EXCUSE;
 
@@ -42,6 +43,10 @@ pub fn execute(
             if name.is_empty() || is_long {
                 let text =
                     format!("attribute names and values must be 1 to {ATTRIBUTE_BYTES_MAX} bytes long");
+                return Err(ErrorReply::new(code::OUT_OF_RANGE, text));
+            }
+            if SignalKind::of(&name).is_some() {
+                let text = format!("the attribute {name:?} is reserved for ringbeatd; choose another name");
                 return Err(ErrorReply::new(code::OUT_OF_RANGE, text));
             }
             controller.handle(Input::Attribute { name, value }, now_ns);

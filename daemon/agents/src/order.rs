@@ -297,6 +297,8 @@ pub enum Scope {
     NodeUtilization,
     /// What a resource needs of it.
     ResourceUtilization,
+    /// `crm_resource --ban`: the resource of this name has to leave this node.
+    Ban,
 }
 
 /// What comes out.

@@ -238,7 +238,7 @@ mod tests {
             set(Scope::Lasting, "n3", "data", Some("DIS CONNECT")),
             set(Scope::Cluster, "", "db_REPL_INFO", Some("n1")),
             set(Scope::Passing, "n1", "ping", Some("1=2")),
-            set(Scope::Passing, "n1", "ban-db", Some("-INFINITY")),
+            set(Scope::Ban, "n1", "db", Some("-INFINITY")),
             set(Scope::Lasting, "n2", "master-db", Some("990")),
             set(Scope::ResourceUtilization, "db", "memory", Some("512")),
             set(Scope::ResourceUtilization, "db", "cpu", None),

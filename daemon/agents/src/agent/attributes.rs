@@ -62,6 +62,7 @@ fn attribute(line: &str) -> Option<Attribute> {
         "nodes" => (Scope::Lasting, node),
         "node_utilization" => (Scope::NodeUtilization, node),
         "resource_utilization" => (Scope::ResourceUtilization, node),
+        "ban" => (Scope::Ban, node),
         "crm_config" => (Scope::Cluster, ""),
         _ => return None,
     };

@@ -10,6 +10,7 @@ use super::message::{Definition, Ended, Key, Refresh, Version};
 use super::told::Told;
 use crate::policy::desired::{Desired, Failures, Fence, Memory, Moment, Resource, Role};
 use crate::policy::plan::Task;
+use crate::policy::signal::SignalChange;
 use crate::policy::status::HardError;
 
 /// A configured node.
@@ -177,6 +178,13 @@ pub enum Input {
         name: String,
         /// Its value.
         value: Option<String>,
+    },
+    /// This daemon changes one of its signals. [`Input::Attribute`] cannot.
+    Signal(SignalChange),
+    /// An agent bans its resource from this node until a cleanup.
+    Ban {
+        /// As the agent names it, with the number of a clone instance.
+        instance: String,
     },
     /// What has become of an [`Output::Fence`].
     Fenced {

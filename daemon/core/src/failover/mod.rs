@@ -107,7 +107,6 @@ use self::by_hand::Wishes;
 pub use self::catalogue::{known_as, on_death};
 use self::context::NodeContext;
 use self::coordinator::Coordinator;
-pub(crate) use self::executor::ATTRIBUTE_BYTES_MAX;
 use self::executor::Executor;
 use self::gate::ServiceGate;
 pub use self::interface::{Act, Authority, Config, Input, Output, Peer, PreparedStart};

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use super::context::NodeContext;
 use super::executor::Executor;
 use super::interface::Authority;
-use super::message::{Definition, Key, Record};
+use super::message::{Definition, Key, Record, Traits};
 use super::status::StatusSource;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Fence, Resource, Role};
+use crate::policy::signal::{NodeSignal, SignalKind, SignalName};
 
 /// Read access to this node's resources and to the cluster status.
 #[derive(Clone, Copy)]
@@ -114,19 +115,34 @@ impl<'a> Member<'a> {
             && self.source.book.runners(key).any(|(slot, _)| slot != self.context.config.own)
     }
 
-    /// The names of the other members' attributes that have this prefix, without it.
-    pub fn others_attributes(self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-        let is_other = move |slot: u8| slot != self.context.config.own && self.context.view.has(slot);
-        let others = self.source.book.nodes.iter().filter(move |(slot, _)| is_other(**slot));
-        others.flat_map(move |(_, node)| {
-            let from =
-                node.standing.traits.attributes.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-            from.map_while(move |(name, _)| name.strip_prefix(prefix))
-        })
+    /// This node's signals of one kind.
+    pub fn signals(self, kind: SignalKind) -> impl Iterator<Item = NodeSignal> + use<'a> {
+        signals_in(self.executor.traits(), kind)
     }
 
-    /// Whether the other members of a view with quorum have got this attribute of this node.
-    pub fn has_shown_attribute(self, name: &str) -> bool {
+    /// Those of all other members.
+    pub fn others_signals(self, kind: SignalKind) -> impl Iterator<Item = NodeSignal> + use<'a> {
+        self.others_traits().flat_map(move |traits| signals_in(traits, kind))
+    }
+
+    /// This node's signal of this name.
+    pub fn signal(self, name: &SignalName) -> Option<NodeSignal> {
+        NodeSignal::decode(name.attribute(), self.attributes().get(name.attribute())?)
+    }
+
+    /// Whether another member has a signal.
+    pub fn has_signal_elsewhere(self, name: &SignalName) -> bool {
+        self.others_traits().any(|traits| traits.attributes.contains_key(name.attribute()))
+    }
+
+    fn others_traits(self) -> impl Iterator<Item = &'a Traits> {
+        let is_other = move |slot: u8| slot != self.context.config.own && self.context.view.has(slot);
+        let others = self.source.book.nodes.iter().filter(move |(slot, _)| is_other(**slot));
+        others.map(|(_, node)| &node.standing.traits)
+    }
+
+    /// Whether the other members of a view with quorum have got this signal of this node.
+    pub fn has_shown_signal(self, name: &SignalName) -> bool {
         let own = self
             .source
             .book
@@ -135,7 +151,7 @@ impl<'a> Member<'a> {
             .filter(|_| self.source.book.is_whole() && !self.context.is_over);
         self.context.quorate
             && self.context.view.members.count_ones() > 1
-            && own.is_some_and(|it| it.standing.traits.attributes.contains_key(name))
+            && own.is_some_and(|node| node.standing.traits.attributes.contains_key(name.attribute()))
     }
 
     /// Whether the members take a resource for running on this node.
@@ -244,9 +260,13 @@ impl<'a> Member<'a> {
             .map(|(slot, _)| slot)
     }
 
-    /// Whether a member has reported this attribute.
-    pub fn has_attribute_on(self, slot: u8, name: &str) -> bool {
-        self.source.book.nodes.get(&slot).is_some_and(|it| it.standing.traits.attributes.contains_key(name))
+    /// Whether a member has reported this signal.
+    pub fn has_signal_on(self, slot: u8, name: &SignalName) -> bool {
+        self.source
+            .book
+            .nodes
+            .get(&slot)
+            .is_some_and(|node| node.standing.traits.attributes.contains_key(name.attribute()))
     }
 
     /// Whether a resource is kept from a member because it did not start there.
@@ -318,4 +338,10 @@ impl<'a> Member<'a> {
         }
         all
     }
+}
+
+fn signals_in(traits: &Traits, kind: SignalKind) -> impl Iterator<Item = NodeSignal> {
+    let from = traits.attributes.range::<str, _>((Bound::Included(kind.prefix()), Bound::Unbounded));
+    from.take_while(move |(name, _)| name.starts_with(kind.prefix()))
+        .filter_map(|(name, value)| NodeSignal::decode(name, value))
 }

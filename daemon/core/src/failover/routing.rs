@@ -82,6 +82,8 @@ impl Failover {
             }
             Input::Delayed { slot, begins } => ExecutorInput::Delayed { slot, begins },
             Input::TakenOver(starts) => ExecutorInput::TakenOver(starts),
+            Input::Signal(change) => ExecutorInput::Signal(change),
+            Input::Ban { instance } => ExecutorInput::Ban { instance },
             Input::Booted => ExecutorInput::Booted,
             Input::Left { key, is_gated, definition, is_unfinished } => {
                 ExecutorInput::Left { key, is_gated, definition, is_unfinished }

@@ -61,6 +61,7 @@ pub(super) struct Host<'a> {
     pub(super) left_blocked: bool,
     pub(super) probed: bool,
     pub(super) silent: bool,
+    pub(super) reaches_gateway: Option<bool>,
     /// It has to be fenced, for this reason.
     pub(super) fence: Option<String>,
     pub(super) attributes: BTreeMap<&'a str, String>,

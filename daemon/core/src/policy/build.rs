@@ -618,6 +618,7 @@ fn hosts<'a>(desired: &'a Desired, status: &'a Status) -> Vec<Host<'a>> {
             left_blocked: node.left_blocked,
             probed: node.probed,
             silent: node.silent,
+            reaches_gateway: node.reaches_gateway(),
             fence: None,
             attributes,
             room: room.map(|(name, room)| (name.as_str(), *room)).collect(),

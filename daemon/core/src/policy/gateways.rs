@@ -2,7 +2,6 @@
 
 use super::board::{Board, Cause, HostId, Shape, UnitId};
 use super::score::Score;
-use super::status::GATEWAYS_ATTRIBUTE;
 
 impl Board<'_> {
     /// After placement: the resources and groups that this rule may have left without a node, as through a colocation.
@@ -18,13 +17,13 @@ impl Board<'_> {
 
     /// Comes after all other criteria. When the gateway itself fails, or no other node can run a resource, nothing moves.
     pub(super) fn apply_gateways(&mut self, exempt: &[UnitId]) {
-        let hosts_with = |value: &str| -> Vec<HostId> {
-            let has_it = |host: &HostId| {
-                self.hosts[*host].attributes.get(GATEWAYS_ATTRIBUTE).is_some_and(|it| it == value)
-            };
-            (0..self.hosts.len()).filter(has_it).collect()
+        let hosts_with = |is_reached: bool| -> Vec<HostId> {
+            (0..self.hosts.len())
+                .filter(|host| self.hosts[*host].reaches_gateway == Some(is_reached))
+                .collect()
         };
-        let (cut_off, connected) = (hosts_with("0"), hosts_with("1"));
+        let cut_off: Vec<HostId> = hosts_with(false);
+        let connected: Vec<HostId> = hosts_with(true);
         if cut_off.is_empty() || self.desired.cluster.gateways.is_empty() {
             return;
         }

@@ -49,6 +49,7 @@ mod promotion;
 pub mod scene;
 pub mod score;
 mod shut_gate;
+pub mod signal;
 pub mod status;
 mod steps;
 mod turn;

@@ -16,8 +16,6 @@ use super::score::Score;
 pub const GATEWAYS_ATTRIBUTE: &str = "#gateways";
 /// With the name of an address: a node attribute that is set while the provider sends it to this node.
 pub const CLAIMED_PREFIX: &str = "#claimed-";
-/// The same while a claim of this holder, or of an earlier one, may still take effect.
-pub const CLAIMING_PREFIX: &str = "#claiming-";
 /// The same on a standby whose `claim_check` fails. The value says how.
 pub const CLAIM_ERROR_PREFIX: &str = "#claim-error-";
 /// With the name of an address: a node attribute that says which route or rule is not installed, and why.

@@ -11,6 +11,7 @@ mod generate;
 mod golden;
 mod page;
 mod properties;
+mod signals;
 mod speed;
 mod time_zones;
 mod tracks;

@@ -9,6 +9,7 @@ use crate::failover::interface::{Act, PreparedStart};
 use crate::failover::message::{ByResource, Ended, Key, Message, Order, Refresh, StandbyPlan};
 use crate::failover::news::News;
 use crate::policy::desired::{Action, Resource};
+use crate::policy::signal::SignalChange;
 use crate::policy::status::HardError;
 
 /// What the executor reacts to. Variants without a comment are explained at [`Input`](crate::failover::Input).
@@ -35,6 +36,10 @@ pub(crate) enum ExecutorInput<'a> {
     Attribute {
         name: String,
         value: Option<String>,
+    },
+    Signal(SignalChange),
+    Ban {
+        instance: String,
     },
     Reloadable {
         agent: String,

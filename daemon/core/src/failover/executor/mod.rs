@@ -27,7 +27,6 @@ use std::collections::{BTreeMap, VecDeque};
 use ringbeat_common::view::View;
 
 pub(super) use self::interface::{ExecutorInput, ExecutorOutput};
-pub(crate) use self::own::ATTRIBUTE_BYTES_MAX;
 use self::own::Own;
 pub(super) use self::restart::SavedResources;
 use super::catalogue::Catalogue;
@@ -53,6 +52,8 @@ pub(super) struct Executor {
     has_prepared: bool,
     /// The starts that the supervisor has begun since the last report.
     unreported: Vec<PreparedStart>,
+    /// That is logged once in each view.
+    has_dropped_attribute: bool,
     outputs: VecDeque<ExecutorOutput>,
 }
 
@@ -90,6 +91,14 @@ impl Executor {
                 self.observe(&key, ended, short(reason), known, now)
             }
             ExecutorInput::Attribute { name, value } => self.set_attribute(&name, value),
+            ExecutorInput::Signal(change) => {
+                let (name, value) = change.encode();
+                self.store_attribute(&name, value);
+            }
+            ExecutorInput::Ban { instance } => {
+                let news: Option<Update> = self.own.ban(&instance);
+                self.tell_news(news);
+            }
             ExecutorInput::Reloadable { agent, parameters } => {
                 for key in self.own.set_reloadable(agent, parameters) {
                     self.tell_terms(&key);

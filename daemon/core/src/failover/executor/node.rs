@@ -9,6 +9,7 @@ use crate::failover::context::NodeContext;
 use crate::failover::message::{ByResource, Fact, Key, Message, Record, Standing, Traits, Update, Version};
 use crate::failover::news::News;
 use crate::mutation::Mutation;
+use crate::policy::signal::SignalKind;
 
 impl Executor {
     pub(super) fn begin_view(&mut self, context: &NodeContext) {
@@ -18,6 +19,7 @@ impl Executor {
         self.own.void();
         self.orders_received = 0;
         self.has_prepared = false;
+        self.has_dropped_attribute = false;
         for key in self.own.records.keys().cloned().collect::<Vec<Key>>() {
             self.tell_terms(&key);
         }
@@ -107,11 +109,27 @@ impl Executor {
         }
     }
 
-    /// An attribute of this node.
+    /// Takes an attribute from an agent or a client, on this node or another.
     pub(super) fn set_attribute(&mut self, name: &str, value: Option<String>) {
+        if SignalKind::of(name).is_none() {
+            self.store_attribute(name, value);
+        } else {
+            // A member of an older release passes such a name on, and all members have then taken its value.
+            self.tell_traits();
+        }
+    }
+
+    pub(super) fn store_attribute(&mut self, name: &str, value: Option<String>) {
+        if value.as_ref().is_some_and(|value| !self.own.has_room(name, value)) {
+            if !self.has_dropped_attribute {
+                tracing::warn!(name, "dropping a node attribute: it is too long, or this node has too many");
+            }
+            self.has_dropped_attribute = true;
+            return;
+        }
         // Agents say the same at every monitor.
-        let is_new = self.own.traits.attributes.get(name) != value.as_ref();
-        let news = self.own.attribute(name, value);
+        let is_new: bool = self.own.traits.attributes.get(name) != value.as_ref();
+        let news: Option<Update> = self.own.attribute(name, value);
         if is_new {
             self.tell_traits();
         }

@@ -20,6 +20,7 @@ use crate::policy::desired::{Action, Fence, Kind, Meta, Moment, OnFail, Resource
 use crate::policy::plan::Task;
 use crate::policy::status::{Failed, Migration};
 
+mod attributes;
 mod cleanup;
 mod crash_loop;
 mod hard_error;
@@ -27,16 +28,6 @@ mod left;
 mod prepared;
 mod reload;
 mod reprobe;
-
-/// Attributes of a node that agents may set, and the bytes of one with its name.
-const ATTRIBUTES_MAX: usize = 1024;
-pub(crate) const ATTRIBUTE_BYTES_MAX: usize = 256;
-
-/// Attributes by which agents say how much they want to be promoted, as `crm_master` writes them.
-const PROMOTION: [&str; 2] = ["master-", "promotion-"];
-
-/// An attribute by which an agent says that a resource must not run on its node, as `crm_resource --ban` writes it.
-const BAN: &str = "ban-";
 
 /// This node.
 #[derive(Clone, Debug, Default)]
@@ -560,49 +551,6 @@ impl Own {
         record.hold(self.quorate && !self.is_frozen);
         let record = record.clone();
         (record != before).then(|| Update { key: key.clone(), record, ended: None, reason })
-    }
-
-    /// An agent has set an attribute of this node, or taken it back. News of a resource, if it is about one. What is
-    /// too long, or one too many, is not taken.
-    pub(super) fn attribute(&mut self, name: &str, value: Option<String>) -> Option<Update> {
-        if let Some(instance) = name.strip_prefix(BAN) {
-            return self.ban(instance);
-        }
-        let bytes = name.len() + value.as_ref().map_or(0, String::len);
-        let is_new = !self.traits.attributes.contains_key(name);
-        if bytes > ATTRIBUTE_BYTES_MAX || is_new && self.traits.attributes.len() >= ATTRIBUTES_MAX {
-            return None;
-        }
-        match &value {
-            Some(value) => self.traits.attributes.insert(name.to_string(), value.clone()),
-            None => self.traits.attributes.remove(name),
-        };
-        let instance = PROMOTION.iter().find_map(|prefix| name.strip_prefix(prefix))?;
-        let key = self.key_of(instance);
-        let record = self.records.get_mut(&key)?;
-        let promotion = value.and_then(|value| value.parse().ok());
-        if std::mem::replace(&mut record.promotion, promotion) == promotion {
-            return None;
-        }
-        Some(Update { key, record: record.clone(), ended: None, reason: String::new() })
-    }
-
-    /// A resource as its agent calls it: a copy may have its number behind the name.
-    fn key_of(&self, instance: &str) -> Key {
-        let (resource, copy) = instance.rsplit_once(':').unwrap_or((instance, ""));
-        let exact = Key { resource: resource.to_string(), copy: copy.parse().ok() };
-        if self.records.contains_key(&exact) { exact } else { Key { copy: None, ..exact } }
-    }
-
-    /// An agent wants its resource to leave this node. It counts like a start that failed: until somebody cleans up.
-    fn ban(&mut self, instance: &str) -> Option<Update> {
-        let key = self.key_of(instance);
-        let record = self.records.get_mut(&key)?;
-        if std::mem::replace(&mut record.start_failed, true) {
-            return None;
-        }
-        record.fail_count = record.fail_count.saturating_add(1);
-        Some(Update { key, record: record.clone(), ended: None, reason: String::new() })
     }
 
     /// All copies have been told what was done to some of them.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::policy::score::Score;
+use crate::policy::signal::{NodeSignal, SignalChange};
 use crate::policy::status::Status;
 
 const CLONE: &str = "[[clone]]\nname = \"all\"\nof = \"db\"\npromotable = true";
@@ -53,7 +54,7 @@ fn what_a_view_has_swallowed_is_said_in_the_next_one() {
 fn an_agent_can_ban_its_resource_from_its_node_until_somebody_cleans_up() {
     let mut cluster = Cluster::new(3, &format!("{DUMMY}\n{CLONE}"));
     cluster.run();
-    cluster.feed(1, Input::Attribute { name: "ban-db".to_string(), value: Some("-INFINITY".to_string()) });
+    cluster.feed(1, Input::Ban { instance: "db".to_string() });
     let of = |begun: Vec<(u8, Task, String)>, wanted: Task| -> Vec<u8> {
         begun.into_iter().filter(|(_, task, _)| *task == wanted).map(|(slot, _, _)| slot).collect()
     };
@@ -102,4 +103,38 @@ fn a_probe_can_find_a_failed_primary() {
         assert_eq!(on(0), recovery[..if has_successor { 3 } else { 4 }]);
         assert_eq!(on(1).is_empty(), has_successor);
     }
+}
+
+#[test]
+fn an_attribute_is_no_ban() {
+    let mut cluster = Cluster::new(2, &format!("{DUMMY}\n{CLONE}"));
+    cluster.run();
+    for value in [None, Some("0".to_string()), None] {
+        cluster.feed(1, Input::Attribute { name: "ban-db".to_string(), value });
+        cluster.turn();
+        assert_eq!(cluster.run(), []);
+    }
+}
+
+#[test]
+fn attributes_neither_forge_nor_crowd_out_signals() {
+    let mut cluster = Cluster::new(2, DUMMY);
+    cluster.run();
+    let signals = |cluster: &mut Cluster| {
+        cluster.turn();
+        cluster.coordinator().status(cluster.now_ns).expect("a status").nodes[1].signals().collect::<Vec<_>>()
+    };
+    for from in [0, 1] {
+        cluster
+            .feed(from, Input::AttributeOf { slot: 1, name: "#claimed-ip".into(), value: Some("1".into()) });
+        assert_eq!(signals(&mut cluster), []);
+    }
+    for number in 0..1030 {
+        cluster.feed(1, Input::Attribute { name: format!("a{number}"), value: Some("1".into()) });
+        cluster.ring.clear();
+    }
+    let claimed = NodeSignal::Claimed { resource: "ip".into() };
+    cluster.feed(1, Input::Signal(SignalChange::Publish(claimed.clone())));
+    cluster.feed(1, Input::Attribute { name: "#claimed-ip".into(), value: None });
+    assert_eq!(signals(&mut cluster), [claimed]);
 }

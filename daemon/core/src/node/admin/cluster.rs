@@ -24,6 +24,7 @@ use crate::node::restart::RunningState;
 use crate::policy::desired::{
     Desired, NoQuorumPolicy, OperationKind, OperationPhase, Role, StoredOperation, known_operations,
 };
+use crate::policy::signal::SignalChange;
 use crate::state::{Standing, StoreCondition};
 use crate::{policy, protocol};
 
@@ -123,9 +124,9 @@ impl AdminMachine {
         self.finished_stop = stop.filter(|_| !saved.is_active).map(|it| it.id);
     }
 
-    /// The attributes that this node has to set or remove.
-    pub(crate) fn changed_attributes(&self, member: Member<'_>) -> Vec<(String, Option<String>)> {
-        uncommitted::changed_attributes(&self.journal.ahead(), member)
+    /// The signals that this node has to publish or retract.
+    pub(crate) fn changed_signals(&self, member: Member<'_>) -> Vec<SignalChange> {
+        uncommitted::changed_signals(&self.journal.ahead(), member)
     }
 
     pub(crate) fn save(&self) -> SavedOperations {

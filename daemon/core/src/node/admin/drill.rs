@@ -17,7 +17,8 @@ use crate::policy::desired::OperationPhase::{
 use crate::policy::desired::{Desired, OperationKind, OperationPhase, Role, StoredOperation};
 use crate::policy::plan::{Plan, Task};
 use crate::policy::scene::{holders, is_promotable, settle};
-use crate::policy::status::{CLAIMED_PREFIX, ROUTING_ERROR_PREFIX, Status};
+use crate::policy::signal::{DrillScripts, NodeSignal, SignalKind};
+use crate::policy::status::Status;
 
 const SECOND: u64 = 1_000_000_000;
 /// The resources have to run for so long, because a service may exit right after its start.
@@ -94,25 +95,6 @@ pub fn drill_restarts(operation: &StoredOperation, desired: &Desired, status: &S
     stopped.filter(|it| !operation.homes.contains_key(it)).collect()
 }
 
-/// The state of a node's notify scripts for the resources of a step, unless all have succeeded.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum DrillScripts {
-    Running,
-    Failed,
-}
-
-impl DrillScripts {
-    /// The node attribute that has it.
-    pub(crate) const ATTRIBUTE: &str = "#drill-scripts";
-
-    pub(crate) const fn word(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Failed => "failed",
-        }
-    }
-}
-
 /// What has become of a move.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum MoveState {
@@ -175,11 +157,11 @@ impl DrillStep<'_> {
             state = MoveState::Moving;
         }
         for (name, node) in places {
-            let has = |prefix: &str| {
+            let has = |kind: SignalKind| {
                 status
                     .nodes
                     .iter()
-                    .any(|it| it.name == *node && it.attributes.contains_key(&format!("{prefix}{name}")))
+                    .any(|found| found.name == *node && found.signal(&kind.about(name)).is_some())
             };
             // Promotion scores change while the former primary is demoted.
             let is_cloned = is_promotable(configured, name);
@@ -193,13 +175,13 @@ impl DrillStep<'_> {
             let is_there = holding.get(name) == Some(node);
             if !is_placed
                 || !status.is_online(node)
-                || has(ROUTING_ERROR_PREFIX)
+                || has(SignalKind::RoutingError)
                 || !is_there && plan.is_idle() && !is_acting
             {
                 return MoveState::Failed;
             } else if !is_there {
                 state = MoveState::Moving;
-            } else if has_claim && !has(CLAIMED_PREFIX) {
+            } else if has_claim && !has(SignalKind::Claimed) {
                 (state, clock.busy_ns) = (MoveState::Moving, facts.now_ns);
             }
         }
@@ -233,11 +215,12 @@ impl DrillStep<'_> {
             MoveState::Failed
         } else {
             let node = self.status.nodes.iter().find(|it| it.name == self.node());
-            let scripts =
-                node.and_then(|it| it.attributes.get(DrillScripts::ATTRIBUTE)).map(ToString::to_string);
+            let scripts = node.and_then(|node| node.signal(&SignalKind::DrillScripts.name()));
             let places = running.iter().map(|it| (it.clone(), self.node().to_owned())).collect();
             match (self.move_state(&places, clock), scripts) {
-                (MoveState::Arrived, Some(word)) if word == DrillScripts::Failed.word() => MoveState::Failed,
+                (MoveState::Arrived, Some(NodeSignal::DrillScripts(DrillScripts::Failed))) => {
+                    MoveState::Failed
+                }
                 (MoveState::Arrived, Some(_)) => MoveState::Moving,
                 (state, _) => state,
             }

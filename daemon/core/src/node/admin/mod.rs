@@ -32,7 +32,6 @@ mod uncommitted;
 pub use self::cluster::{AdminMachine, SavedOperations};
 pub(crate) use self::cluster::{ClusterFacts, FirstStep};
 pub use self::daemon_restart::{DaemonRestart, RestartConditions, RestartObstacle, RestartStep};
-pub(crate) use self::drill::DrillScripts;
 pub use self::drill::{drill_fencing_reason, drill_restarts, plan_drill};
 pub use self::identity::IdentityChange;
 pub use self::keys::KeyChange;

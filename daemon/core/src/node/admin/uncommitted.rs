@@ -1,45 +1,32 @@
-//! A phase that no majority can store reaches the other members as a node attribute, `#operation-ID-PHASE-UNSTOPPED`.
+//! A phase that no majority can store reaches the other members as a node signal.
 //!
 //! Without that, the next coordinator would stop the resources again.
 
-use std::ops::Bound;
-
 use crate::failover::Member;
-use crate::policy::desired::OperationPhase::{
-    self, Blocked, Cancelled, Done, NotStarted, NotStopped, Starting, Stopped, Stopping,
-};
 use crate::policy::desired::StoredOperation;
+use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
-const PREFIX: &str = "#operation-";
-/// By their numbers in the name. A new one goes last.
-const PHASES: [OperationPhase; 8] =
-    [Stopping, Blocked, Stopped, Starting, Done, NotStopped, NotStarted, Cancelled];
-
-pub(super) fn changed_attributes(
-    ahead: &[StoredOperation],
-    member: Member<'_>,
-) -> Vec<(String, Option<String>)> {
-    let name = |it: &StoredOperation| {
-        let unstopped = member.resource_nodes().filter(|(_, name)| it.unstopped.contains(*name));
+pub(super) fn changed_signals(ahead: &[StoredOperation], member: Member<'_>) -> Vec<SignalChange> {
+    let signal_of = |operation: &StoredOperation| {
+        let unstopped = member.resource_nodes().filter(|(_, name)| operation.unstopped.contains(*name));
         let unstopped = unstopped.fold(0u64, |set, (slot, _)| set | 1 << slot);
-        Some(format!("{PREFIX}{}-{}-{unstopped}", it.id, PHASES.iter().position(|phase| *phase == it.phase)?))
+        NodeSignal::Operation { id: operation.id, phase: operation.phase, unstopped }
     };
-    let wanted: Vec<String> = ahead.iter().filter_map(name).collect();
-    let present = member.attributes().range::<str, _>((Bound::Included(PREFIX), Bound::Unbounded));
-    let present = present.map(|(name, _)| name).take_while(|name| name.starts_with(PREFIX));
-    let removed = present.filter(|name| !wanted.contains(name)).map(|name| (name.clone(), None));
-    wanted.iter().map(|name| (name.clone(), Some("1".to_owned()))).chain(removed).collect()
+    let wanted: Vec<NodeSignal> = ahead.iter().map(signal_of).collect();
+    let outdated = member.signals(SignalKind::Operation).filter(|signal| !wanted.contains(signal));
+    let retracted = outdated.map(|signal| SignalChange::Retract(signal.name()));
+    wanted.iter().cloned().map(SignalChange::Publish).chain(retracted).collect()
 }
 
 /// Takes the latest phase that another member has.
 pub(super) fn follow(operation: &mut StoredOperation, member: Member<'_>) {
-    let prefix = format!("{PREFIX}{}-", operation.id);
-    let phases = member.others_attributes(&prefix).filter_map(|rest| {
-        let (phase, unstopped) = rest.split_once('-')?;
-        Some((*PHASES.get(phase.parse::<usize>().ok()?)?, unstopped.parse::<u64>().ok()?))
+    let phases = member.others_signals(SignalKind::Operation).filter_map(|signal| match signal {
+        NodeSignal::Operation { id, phase, unstopped } if id == operation.id => Some((phase, unstopped)),
+        _ => None,
     });
     if let Some((phase, unstopped)) = phases.max().filter(|(phase, _)| *phase > operation.phase) {
         let nodes = member.resource_nodes().filter(|(slot, _)| unstopped >> slot & 1 == 1);
-        (operation.phase, operation.unstopped) = (phase, nodes.map(|(_, name)| name.to_owned()).collect());
+        operation.phase = phase;
+        operation.unstopped = nodes.map(|(_, name)| name.to_owned()).collect();
     }
 }

@@ -7,12 +7,12 @@ use ipnet::IpNet;
 use super::checks::{CheckResult, CheckStep};
 use super::ledger::Ledger;
 use super::{Controller, Output};
-use crate::failover::{ATTRIBUTE_BYTES_MAX, Input};
+use crate::failover::Input;
 use crate::policy::desired::Desired;
-use crate::policy::status::{GATEWAYS_ATTRIBUTE, ROUTING_ERROR_PREFIX};
+use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 use crate::policy::utilization;
 
-/// Routing errors leave room for the attributes of agents.
+/// Routing errors leave room for other signals.
 const ROUTING_ERRORS_MAX: usize = 64;
 
 /// What an agent's attribute belongs to, and how long it lasts.
@@ -39,7 +39,13 @@ impl Controller {
         value: Option<String>,
         now_ns: u64,
     ) {
-        let (own, ledger) = (self.nodes.own_name(), &mut self.ledger);
+        // A permanent attribute of such a name has no effect, and may be deleted.
+        let is_deletion: bool = value.is_none() && !matches!(scope, AttributeScope::Transient(_));
+        if SignalKind::of(&name).is_some() && !is_deletion {
+            return tracing::warn!(name, "ignoring an agent's attribute: the name is reserved for ringbeatd");
+        }
+        let own: String = self.nodes.own_name();
+        let ledger: &mut Ledger = &mut self.ledger;
         match (scope, &self.desired) {
             (AttributeScope::Transient(node), _) => {
                 if let Some(slot) = self.nodes.slot_of(&node) {
@@ -68,24 +74,22 @@ impl Controller {
         self.checks.has(id)
     }
 
-    /// Sets an attribute of this node, if that changes it.
-    pub(super) fn publish(&mut self, name: &str, value: Option<String>) {
-        if self.machine.member().attributes().get(name) != value.as_ref() {
-            self.give(Input::Attribute { name: name.to_owned(), value });
+    /// Publishes or retracts a signal of this node, unless it is so already.
+    pub(super) fn publish(&mut self, change: SignalChange) {
+        let (name, value) = change.encode();
+        if self.machine.member().attributes().get(&name) != value.as_ref() {
+            self.give(Input::Signal(change));
         }
     }
 
     /// Lets every node show that a route or a rule is missing.
-    pub(super) fn publish_routing_error(&mut self, address: IpNet, mut error: Option<String>) {
+    pub(super) fn publish_routing_error(&mut self, address: IpNet, error: Option<String>) {
         let Some(key) = self.addresses.0.get(&address) else { return };
-        let name = format!("{ROUTING_ERROR_PREFIX}{}", key.resource);
-        error.iter_mut().for_each(|it| {
-            it.truncate(it.floor_char_boundary(ATTRIBUTE_BYTES_MAX.saturating_sub(name.len())))
-        });
-        let known =
-            self.machine.member().attributes().keys().filter(|it| it.starts_with(ROUTING_ERROR_PREFIX));
-        if error.is_none() || known.count() < ROUTING_ERRORS_MAX {
-            self.publish(&name, error);
+        let signal = error.map(|error| NodeSignal::RoutingError { resource: key.resource.clone(), error });
+        if signal.is_none()
+            || self.machine.member().signals(SignalKind::RoutingError).count() < ROUTING_ERRORS_MAX
+        {
+            self.publish(SignalChange::to(signal, &SignalKind::RoutingError.about(&key.resource)));
         }
     }
 
@@ -94,14 +98,20 @@ impl Controller {
             match step {
                 CheckStep::Start(id, check) => self.outputs.push_back(Output::StartCheck { id, check }),
                 CheckStep::Stop(id) => self.outputs.push_back(Output::StopCheck(id)),
-                CheckStep::Set(name, Some(value)) if name == GATEWAYS_ATTRIBUTE => {
-                    self.presumption.gateways.iter_mut().for_each(|it| it.set(value != "0", self.now_ns));
+                CheckStep::Set(name, Some(value)) if SignalKind::of(&name) == Some(SignalKind::Gateways) => {
+                    if let Some(gateways) = &mut self.presumption.gateways {
+                        gateways.set(value != "0", self.now_ns);
+                    }
                 }
                 CheckStep::Set(name, value) => {
                     let has_failed =
                         self.machine.member().attributes().get(&name).is_some_and(|it| it == "0");
                     self.outputs.extend(self.presumption.listen().filter(|_| has_failed));
-                    self.give(Input::Attribute { name, value });
+                    match SignalKind::of(&name) {
+                        // The check of the gateways has ended.
+                        Some(kind) => self.publish(SignalChange::Retract(kind.name())),
+                        None => self.give(Input::Attribute { name, value }),
+                    }
                 }
             }
         }

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::policy::desired::{Desired, Reach, Track};
-use crate::policy::status::{
-    CLAIM_ERROR_PREFIX, CLAIMED_PREFIX, CLAIMING_PREFIX, GATEWAYS_ATTRIBUTE, ROUTING_ERROR_PREFIX,
-};
+use crate::policy::signal::SignalKind;
 
 /// The ids of checks begin here, far above those of actions.
 const FIRST_CHECK: u64 = 1 << 60;
@@ -109,7 +107,7 @@ impl Checks {
     /// The checks of a node.
     pub(super) fn of(desired: &Desired, node: &str, needs_gateway: bool) -> Vec<Check> {
         let gateways = needs_gateway.then(|| Reach {
-            name: GATEWAYS_ATTRIBUTE.to_owned(),
+            name: SignalKind::Gateways.name().attribute().to_owned(),
             addresses: desired.cluster.gateways.clone(),
             interval_ms: 250,
             timeout_ms: 600,
@@ -171,10 +169,7 @@ impl Checks {
 
     /// Whether a check sets this attribute.
     pub(super) fn sets(&self, name: &str) -> bool {
-        ["#health", CLAIMED_PREFIX, CLAIMING_PREFIX, CLAIM_ERROR_PREFIX, ROUTING_ERROR_PREFIX]
-            .iter()
-            .any(|it| name.starts_with(it))
-            || self.running.contains_key(name)
+        name.starts_with("#health") || self.running.contains_key(name)
     }
 
     pub(super) fn take_result(&mut self, id: u64, result: CheckResult, now_ns: u64) -> Option<CheckStep> {

@@ -78,10 +78,10 @@ use super::restart::{LoadedConfiguration, RunningState};
 use crate::failover::{self, Act, Beginning, Ended, Failover, Input, Key, Told, Version};
 use crate::membership::choice::bits;
 use crate::mutation::Mutation;
-use crate::node::admin::DrillScripts;
 use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
 use crate::policy::plan::Task;
-use crate::policy::status::{GATEWAYS_ATTRIBUTE, HardError};
+use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
+use crate::policy::status::HardError;
 use crate::state::StoreCondition;
 
 /// The machine of the failover thread.
@@ -529,12 +529,15 @@ impl Controller {
             self.outputs
                 .extend(self.notifications.start().map(|(state, script)| Output::Script { state, script }));
         }
-        for (name, value) in self.notifications.late_runs(&self.machine, now_ns) {
-            self.publish(&name, value);
+        for change in self.notifications.late_runs(&self.machine, now_ns) {
+            self.publish(change);
         }
         let scripts =
             self.admin.drill_under_test().and_then(|it| self.notifications.drill_result(&it.running));
-        self.publish(DrillScripts::ATTRIBUTE, scripts.map(|it| it.word().to_owned()));
+        self.publish(SignalChange::to(
+            scripts.map(NodeSignal::DrillScripts),
+            &SignalKind::DrillScripts.name(),
+        ));
         if self.notifications.take_release(now_ns) {
             self.save_addresses();
             self.outputs.push_back(Output::Released);
@@ -587,9 +590,9 @@ impl Controller {
     fn update_survival(&mut self) {
         self.run_startup();
         if let Some(gateways) = &mut self.presumption.gateways {
-            let present = self.machine.member().attributes().get(GATEWAYS_ATTRIBUTE).map(String::as_str);
-            let value = gateways.poll(present, self.now_ns).map(str::to_owned);
-            self.publish(GATEWAYS_ATTRIBUTE, value);
+            let name = SignalKind::Gateways.name();
+            let signal: Option<NodeSignal> = gateways.poll(self.machine.member().signal(&name), self.now_ns);
+            self.publish(SignalChange::to(signal, &name));
         }
         let changes = self.presumption.changes(self.machine.member(), self.startup.awaits_peer);
         self.outputs.extend(changes.into_iter().flatten().map(Output::Supervisor));

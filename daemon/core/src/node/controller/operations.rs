@@ -82,8 +82,8 @@ impl Controller {
         }
         let planned = self.with_admin(AdminMachine::tick);
         self.save_operations();
-        for (name, value) in self.admin.changed_attributes(self.machine.member()) {
-            self.publish(&name, value);
+        for change in self.admin.changed_signals(self.machine.member()) {
+            self.publish(change);
         }
         if let Some(planned) = planned {
             self.apply(self.ledger.version().unwrap_or(Version::UNCONFIRMED), &planned);

@@ -5,6 +5,7 @@ use crate::failover::Member;
 use crate::limits::LISTEN_NS;
 use crate::node::messages::ToSupervisor;
 use crate::policy::desired::Properties;
+use crate::policy::signal::NodeSignal;
 
 /// The gateways are lost once none has answered for so long, in ns.
 const GATEWAY_LOSS_NS: u64 = 1_000_000_000;
@@ -37,14 +38,14 @@ impl GatewayState {
         self.steady_at_ns = Some(now_ns + wait_ns);
     }
 
-    /// The value of [`GATEWAYS_ATTRIBUTE`](crate::policy::status::GATEWAYS_ATTRIBUTE), given its present one.
-    pub(super) fn poll<'a>(&mut self, present: Option<&'a str>, now_ns: u64) -> Option<&'a str> {
+    /// The node's signal, given its present one.
+    pub(super) fn poll(&mut self, present: Option<NodeSignal>, now_ns: u64) -> Option<NodeSignal> {
         let Some(latest) = self.latest else { return present };
         if self.steady_at_ns.take_if(|at_ns| *at_ns <= now_ns).is_some() {
             self.is_reached = latest;
         }
-        let value = if latest { "1" } else { "0" };
-        (self.steady_at_ns.is_none() || present == Some(value)).then_some(value)
+        let signal = NodeSignal::Gateways { is_reached: latest };
+        (self.steady_at_ns.is_none() || present.as_ref() == Some(&signal)).then_some(signal)
     }
 }
 

@@ -9,6 +9,7 @@ use crate::failover::{Authority, Input, Key, Version};
 use crate::mutation::Mutation;
 use crate::node::restart::{CheckState, Inheritance, LeftResource, RestartState, RunningState};
 use crate::policy::desired::Desired;
+use crate::policy::signal::{NodeSignal, SignalChange, SignalKind, SignalLifetime};
 use crate::state::Place;
 
 impl Controller {
@@ -165,7 +166,10 @@ impl Controller {
         for (name, value) in
             checks.attributes.into_iter().chain(running.attributes.into_iter().filter(|_| has_resources))
         {
-            self.handle(Input::Attribute { name, value: Some(value) }, now_ns);
+            match NodeSignal::decode(&name, &value) {
+                Some(signal) => self.publish(SignalChange::Publish(signal)),
+                None => self.give(Input::Attribute { name, value: Some(value) }),
+            }
         }
         checks.notified.into_iter().for_each(|(resource, state)| self.notifications.restore(resource, state));
         running.addresses.into_iter().for_each(|address| self.resume(address, now_ns));
@@ -174,8 +178,13 @@ impl Controller {
 
     /// The state for the next daemon, if this one takes no more input.
     pub fn save(&self) -> RestartState {
-        let (checked, attributes) =
-            self.machine.member().attributes().clone().into_iter().partition(|it| self.checks.sets(&it.0));
+        let (checked, attributes) = self
+            .machine
+            .member()
+            .attributes()
+            .clone()
+            .into_iter()
+            .partition(|(name, _)| !self.outlives_crash(name));
         let notified = self.notifications.saved().map(|(name, state)| (name.to_owned(), state)).collect();
         RestartState {
             running: RunningState { attributes, ..self.saved.clone() },
@@ -183,6 +192,14 @@ impl Controller {
             failover: Some(self.machine.save()),
             committed: self.ledger.version().map(|Version { view, index }| Place { view, index }),
             may_presume: self.presumption.may_presume,
+        }
+    }
+
+    /// Whether an attribute or a signal describes the resources that a daemon leaves running.
+    fn outlives_crash(&self, name: &str) -> bool {
+        match SignalKind::of(name) {
+            Some(kind) => kind.lifetime() == SignalLifetime::Resources,
+            None => !self.checks.sets(name),
         }
     }
 
@@ -196,7 +213,7 @@ impl Controller {
 
     pub(super) fn save_attributes(&mut self) {
         let attributes =
-            self.machine.member().attributes().iter().filter(|(name, _)| !self.checks.sets(name));
+            self.machine.member().attributes().iter().filter(|(name, _)| self.outlives_crash(name));
         if !attributes.clone().eq(&self.saved.attributes) {
             self.saved.attributes = attributes.map(|(name, value)| (name.clone(), value.clone())).collect();
             self.outputs.push_back(Output::Save(self.saved.clone()));

@@ -6,7 +6,7 @@ use super::attempts::{ClaimAttempts, ClaimEvent, MS};
 use crate::failover::{Key, Member};
 use crate::node::controller::resumption::is_unmanaged;
 use crate::policy::desired::ProviderClaim;
-use crate::policy::status::{CLAIM_ERROR_PREFIX, CLAIMED_PREFIX, CLAIMING_PREFIX};
+use crate::policy::signal::{NodeSignal, SignalKind, SignalName};
 
 #[derive(Debug)]
 pub(super) struct ClaimedAddress {
@@ -27,8 +27,8 @@ pub(super) struct ClaimedAddress {
     was_held: bool,
     /// Another node has served it while it was started here, so it has to be claimed back even in maintenance.
     pub(super) was_displaced: bool,
-    /// Its node attributes: claimed, claiming, and the error.
-    pub(super) names: [String; 3],
+    /// Its node signals: claimed, claiming, and the error.
+    pub(super) names: [SignalName; 3],
 }
 
 impl ClaimedAddress {
@@ -44,8 +44,8 @@ impl ClaimedAddress {
             members: None,
             was_held: false,
             was_displaced: false,
-            names: [CLAIMED_PREFIX, CLAIMING_PREFIX, CLAIM_ERROR_PREFIX]
-                .map(|prefix| format!("{prefix}{name}")),
+            names: [SignalKind::Claimed, SignalKind::Claiming, SignalKind::ClaimError]
+                .map(|kind| kind.about(name)),
         }
     }
 
@@ -61,8 +61,7 @@ impl ClaimedAddress {
     /// Notes whether this node holds it, and what the others do.
     pub(super) fn follow(&mut self, key: &Key, member: Member<'_>, now_ns: u64) -> Option<ClaimEvent> {
         let [claimed, claiming, _] = &self.names;
-        let [is_claimed, is_claiming] =
-            [claimed, claiming].map(|it| member.others_attributes(it).any(str::is_empty));
+        let [is_claimed, is_claiming] = [claimed, claiming].map(|name| member.has_signal_elsewhere(name));
         self.is_stuck_elsewhere = is_claiming && !is_claimed;
         if is_claiming || member.is_silent() && self.attempts.is_some() {
             self.others_until_ns = self.settled_ns(now_ns);
@@ -83,8 +82,8 @@ impl ClaimedAddress {
             let was_held = self.attempts.take().map_or(self.was_held, |it| it.is_held);
             self.was_held = was_held && member.is_serving() && !member.runs_elsewhere(key);
         } else if self.attempts.is_none() {
-            let is_held = std::mem::take(&mut self.was_held) || member.attributes().contains_key(claimed);
-            if member.attributes().contains_key(claiming) {
+            let is_held = std::mem::take(&mut self.was_held) || member.signal(claimed).is_some();
+            if member.signal(claiming).is_some() {
                 // The previous daemon has left it.
                 self.others_until_ns = self.settled_ns(now_ns);
             }
@@ -110,13 +109,16 @@ impl ClaimedAddress {
         }
     }
 
-    /// The values for `names`. They are published in this order, so that no other node takes a stop for a claim that has settled.
-    pub(super) fn attributes(&self, now_ns: u64) -> [Option<&str>; 3] {
-        let is_open: bool = now_ns < self.own_until_ns.max(self.others_until_ns);
+    /// The signals for `names`. They are published in this order, so that no other node takes a stop for a claim that has settled.
+    pub(super) fn signals(&self, key: &Key, now_ns: u64) -> [Option<NodeSignal>; 3] {
+        let resource = || key.resource.clone();
+        let is_claimed: bool = self.attempts.as_ref().is_some_and(|attempts| attempts.is_held);
+        let is_claiming: bool =
+            self.attempts.is_some() && now_ns < self.own_until_ns.max(self.others_until_ns);
         [
-            self.attempts.as_ref().filter(|it| it.is_held).map(|_| "1"),
-            self.attempts.as_ref().filter(|_| is_open).map(|_| "1"),
-            self.error.as_deref(),
+            is_claimed.then(|| NodeSignal::Claimed { resource: resource() }),
+            is_claiming.then(|| NodeSignal::Claiming { resource: resource() }),
+            self.error.clone().map(|error| NodeSignal::ClaimError { resource: resource(), error }),
         ]
     }
 }

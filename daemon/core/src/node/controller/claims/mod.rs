@@ -21,6 +21,7 @@ use crate::failover::{Beginning, Ended, Input, Key, Member};
 use crate::mutation::Mutation;
 use crate::node::messages::ToSupervisor;
 use crate::policy::desired::{Desired, Fence};
+use crate::policy::signal::{SignalChange, SignalName};
 
 /// The ids of commands, between those of actions and of checks.
 pub(super) const IDS: Range<u64> = 1 << 58..1 << 59;
@@ -51,8 +52,8 @@ pub(super) struct ProviderClaims {
     node: String,
     /// By the program of `claim`.
     providers: BTreeMap<String, ProviderQueue>,
-    /// The attributes of addresses that the configuration has dropped.
-    dropped: Vec<String>,
+    /// The signals of addresses that the configuration has dropped.
+    dropped: Vec<SignalName>,
     count: u64,
     next_ns: Option<u64>,
 }
@@ -164,13 +165,16 @@ impl ProviderClaims {
         exhausted
     }
 
-    fn changed_attributes(&mut self, member: Member<'_>, now_ns: u64) -> Vec<(String, Option<String>)> {
-        let addresses = self.providers.values().flat_map(|it| it.addresses.values());
-        let all = addresses.flat_map(|it| it.names.iter().zip(it.attributes(now_ns)));
-        let changed =
-            all.filter(|(name, value)| member.attributes().get(*name).map(String::as_str) != *value);
-        let changed = changed.map(|(name, value)| (name.clone(), value.map(str::to_owned)));
-        self.dropped.drain(..).map(|name| (name, None)).chain(changed).collect()
+    fn changed_signals(&mut self, member: Member<'_>, now_ns: u64) -> Vec<SignalChange> {
+        let mut changes: Vec<SignalChange> = self.dropped.drain(..).map(SignalChange::Retract).collect();
+        for (key, address) in self.providers.values().flat_map(|queue| &queue.addresses) {
+            for (name, signal) in address.names.iter().zip(address.signals(key, now_ns)) {
+                if member.signal(name) != signal {
+                    changes.push(SignalChange::to(signal, name));
+                }
+            }
+        }
+        changes
     }
 
     pub(super) const fn next_timeout(&self) -> Option<u64> {
@@ -190,8 +194,8 @@ impl Controller {
     /// To be called after each message, because an address can stop and start again within one round.
     pub(super) fn follow_claims(&mut self) {
         self.claims.follow(self.machine.member(), self.now_ns, &mut self.outputs);
-        for (name, value) in self.claims.changed_attributes(self.machine.member(), self.now_ns) {
-            self.publish(&name, value);
+        for change in self.claims.changed_signals(self.machine.member(), self.now_ns) {
+            self.publish(change);
         }
     }
 

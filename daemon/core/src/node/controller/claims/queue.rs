@@ -206,7 +206,7 @@ impl ProviderQueue {
         let rounds: u64 = attempts.failures(self.refusals, now_ns) / claim.attempts;
         let is_better = |slot: u8| {
             self.addresses.iter().all(|(key, it)| {
-                !member.has_attribute_on(slot, &it.names[2])
+                !member.has_signal_on(slot, &it.names[2])
                     && (attempts.is_unanswered || !member.has_failed_start_on(slot, key))
             })
         };

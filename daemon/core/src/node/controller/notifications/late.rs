@@ -1,11 +1,11 @@
-//! A MASTER script can end after that of the next holder, and take the traffic back. Its node then sets an attribute until the
-//! script has ended and the members have seen the attribute. The holder runs its own script again when the attribute is gone.
+//! A MASTER script can end after that of the next holder, and take the traffic back. Its node then publishes a signal until the
+//! script has ended and the members have seen the signal. The holder runs its own script again when the signal is gone.
 
 use std::collections::BTreeMap;
 
 use crate::failover::Member;
+use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
-const PREFIX: &str = "#late-master-";
 /// A node notices that it is cut off within its failure detection timeout and this time, in ns.
 const NOTICE_NS: u64 = 500_000_000;
 
@@ -33,35 +33,33 @@ impl MasterRuns {
         }
     }
 
-    /// The attributes to set or remove. `holds`: this node, and no other member, runs the resource.
+    /// The signals to publish or retract. `holds`: this node, and no other member, runs the resource.
     pub(super) fn changes(
         &mut self,
         member: Member<'_>,
         holds: impl Fn(&str) -> bool,
         now_ns: u64,
-    ) -> Vec<(String, Option<String>)> {
+    ) -> Vec<SignalChange> {
         let (was_cut_off, just_ended) =
             (std::mem::take(&mut self.was_cut_off), std::mem::take(&mut self.just_ended));
         self.ended_ns.retain(|_, it| it.is_none_or(|at_ns| now_ns < at_ns + self.timeout_ns + NOTICE_NS));
         let late = self.ended_ns.iter().filter(|(name, ended_ns)| {
             was_cut_off || (ended_ns.is_none() || just_ended.contains(name)) && !holds(name)
         });
-        let late: Vec<String> = late.map(|(name, _)| format!("{PREFIX}{name}")).collect();
-        let is_over = |name: &&String| {
-            name.starts_with(PREFIX) && !late.contains(name) && member.has_shown_attribute(name)
-        };
-        let over: Vec<_> =
-            member.attributes().keys().filter(is_over).map(|name| (name.clone(), None)).collect();
-        late.into_iter().map(|name| (name, Some("1".to_owned()))).chain(over).collect()
+        let late: Vec<NodeSignal> =
+            late.map(|(name, _)| NodeSignal::LateMaster { resource: name.clone() }).collect();
+        let ended = member.signals(SignalKind::LateMaster).filter(|signal| !late.contains(signal));
+        let over = ended.map(|signal| signal.name()).filter(|name| member.has_shown_signal(name));
+        late.iter().cloned().map(SignalChange::Publish).chain(over.map(SignalChange::Retract)).collect()
     }
 }
 
 /// Whether another member has such a run.
 pub(super) fn is_late_elsewhere(member: Member<'_>, resource: &str) -> bool {
-    member.others_attributes(PREFIX).any(|name| name == resource)
+    member.has_signal_elsewhere(&SignalKind::LateMaster.about(resource))
 }
 
 /// The same for any resource.
 pub(super) fn is_any(member: Member<'_>) -> bool {
-    member.others_attributes(PREFIX).next().is_some()
+    member.others_signals(SignalKind::LateMaster).next().is_some()
 }

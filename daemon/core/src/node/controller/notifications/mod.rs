@@ -14,10 +14,10 @@ use self::state::Observation;
 use super::addresses::place_of;
 use crate::failover::{Failover, Key};
 use crate::mutation::Mutation;
-use crate::node::admin::DrillScripts;
 use crate::node::messages::ViewStatus;
 use crate::policy::desired::{Desired, Facts, Kind, Moment, NotifyScript, NotifyState};
 use crate::policy::score::Score;
+use crate::policy::signal::{DrillScripts, SignalChange};
 
 /// A holder counts as backup once it has not served for so long, in ns: a sole survivor regains quorum at once.
 const OUTAGE_NS: u64 = 500_000_000;
@@ -190,8 +190,8 @@ impl Notifications {
         }
     }
 
-    /// The attributes that report a late run for MASTER, to be set or removed.
-    pub(super) fn late_runs(&mut self, machine: &Failover, now_ns: u64) -> Vec<(String, Option<String>)> {
+    /// The signals that report a late run for MASTER.
+    pub(super) fn late_runs(&mut self, machine: &Failover, now_ns: u64) -> Vec<SignalChange> {
         let is_held = |it: &Watched| {
             !it.has_rival(machine) && it.members.iter().all(|key| machine.member().is_started(key))
         };

@@ -1,0 +1,242 @@
+//! Node signals: what a daemon tells the other members of its own work.
+//!
+//! They travel as transient node attributes whose names begin with `#`, because older peers and the released status carry them
+//! so. Only this module knows those names and values. Agents and clients cannot write them.
+
+use super::desired::OperationPhase::{
+    self, Blocked, Cancelled, Done, NotStarted, NotStopped, Starting, Stopped, Stopping,
+};
+use super::status::NodeStatus;
+
+/// The signals of one node. The attributes of agents have a limit of their own.
+pub const SIGNALS_MAX: usize = 2048;
+/// The bytes of an attribute's or a signal's name and value together.
+pub const ATTRIBUTE_BYTES_MAX: usize = 256;
+/// By their numbers in a name. A new one goes last.
+const PHASES: [OperationPhase; 8] =
+    [Stopping, Blocked, Stopped, Starting, Done, NotStopped, NotStarted, Cancelled];
+
+/// One signal of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum NodeSignal {
+    /// The node steadily reaches a gateway, or steadily reaches none.
+    Gateways { is_reached: bool },
+    /// The provider sends this floating IP to the node.
+    Claimed { resource: String },
+    /// A claim of this holder, or of an earlier one, may still take effect.
+    Claiming { resource: String },
+    /// `claim_check` fails on this standby.
+    ClaimError { resource: String, error: String },
+    /// A route or rule of this floating IP is not installed.
+    RoutingError { resource: String, error: String },
+    /// A notify script for MASTER may end, or may have ended, after that of the next holder.
+    LateMaster { resource: String },
+    /// The notify scripts of a drill's step have not all succeeded.
+    DrillScripts(DrillScripts),
+    /// An operation has reached a phase that no majority could store. `unstopped` has a bit for each slot.
+    Operation { id: u64, phase: OperationPhase, unstopped: u64 },
+}
+
+/// The state of a node's notify scripts for the resources of a step, unless all have succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DrillScripts {
+    /// One has yet to end.
+    Running,
+    /// One has failed.
+    Failed,
+}
+
+/// The variants of [`NodeSignal`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`NodeSignal` explains them")]
+pub enum SignalKind {
+    Gateways,
+    Claimed,
+    Claiming,
+    ClaimError,
+    RoutingError,
+    LateMaster,
+    DrillScripts,
+    Operation,
+}
+
+/// Which later daemon of the node starts with a signal. A reboot ends all signals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SignalLifetime {
+    /// That of a graceful restart. Any other has lost its floating IPs, and runs its checks again.
+    GracefulRestart,
+    /// Any that finds resources running, because the signal's cause outlives a crash.
+    Resources,
+}
+
+/// Identifies a signal, whatever its value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SignalName(String);
+
+/// A change of this node's signals.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SignalChange {
+    /// Adds a signal, or replaces the one with its name.
+    Publish(NodeSignal),
+    /// Removes one.
+    Retract(SignalName),
+}
+
+impl SignalKind {
+    const ALL: [Self; 8] = [
+        Self::Gateways,
+        Self::Claimed,
+        Self::Claiming,
+        Self::ClaimError,
+        Self::RoutingError,
+        Self::LateMaster,
+        Self::DrillScripts,
+        Self::Operation,
+    ];
+
+    /// The kind for which the name of an attribute is reserved.
+    pub fn of(attribute: &str) -> Option<Self> {
+        attribute.strip_prefix('#')?;
+        Self::ALL.into_iter().find(|kind| match kind {
+            Self::Gateways | Self::DrillScripts => attribute == kind.prefix(),
+            _ => attribute.starts_with(kind.prefix()),
+        })
+    }
+
+    /// How long its signals last.
+    pub const fn lifetime(self) -> SignalLifetime {
+        match self {
+            Self::Gateways
+            | Self::Claimed
+            | Self::Claiming
+            | Self::ClaimError
+            | Self::RoutingError
+            | Self::DrillScripts => SignalLifetime::GracefulRestart,
+            Self::LateMaster | Self::Operation => SignalLifetime::Resources,
+        }
+    }
+
+    /// The name of its signal about a resource.
+    pub fn about(self, resource: &str) -> SignalName {
+        SignalName([self.prefix(), resource].concat())
+    }
+
+    /// The name of its signal about the whole node.
+    pub fn name(self) -> SignalName {
+        self.about("")
+    }
+
+    pub(crate) const fn prefix(self) -> &'static str {
+        match self {
+            Self::Gateways => "#gateways",
+            Self::Claimed => "#claimed-",
+            Self::Claiming => "#claiming-",
+            Self::ClaimError => "#claim-error-",
+            Self::RoutingError => "#routing-error-",
+            Self::LateMaster => "#late-master-",
+            Self::DrillScripts => "#drill-scripts",
+            Self::Operation => "#operation-",
+        }
+    }
+}
+
+impl SignalName {
+    /// The name of its attribute.
+    pub fn attribute(&self) -> &str {
+        &self.0
+    }
+}
+
+impl NodeSignal {
+    /// Its name.
+    pub fn name(&self) -> SignalName {
+        self.encode().0
+    }
+
+    /// Its name and the value of its attribute. An error is cut to fit.
+    pub fn encode(&self) -> (SignalName, String) {
+        let (name, value): (SignalName, &str) = match self {
+            Self::Gateways { is_reached } => {
+                (SignalKind::Gateways.name(), if *is_reached { "1" } else { "0" })
+            }
+            Self::Claimed { resource } => (SignalKind::Claimed.about(resource), "1"),
+            Self::Claiming { resource } => (SignalKind::Claiming.about(resource), "1"),
+            Self::ClaimError { resource, error } => (SignalKind::ClaimError.about(resource), error),
+            Self::RoutingError { resource, error } => (SignalKind::RoutingError.about(resource), error),
+            Self::LateMaster { resource } => (SignalKind::LateMaster.about(resource), "1"),
+            Self::DrillScripts(DrillScripts::Running) => (SignalKind::DrillScripts.name(), "running"),
+            Self::DrillScripts(DrillScripts::Failed) => (SignalKind::DrillScripts.name(), "failed"),
+            Self::Operation { id, phase, unstopped } => {
+                let number: usize = PHASES.iter().position(|known| known == phase).unwrap_or(PHASES.len());
+                (SignalKind::Operation.about(&format!("{id}-{number}-{unstopped}")), "1")
+            }
+        };
+        let length: usize = value.floor_char_boundary(ATTRIBUTE_BYTES_MAX.saturating_sub(name.0.len()));
+        (name, value[..length].to_owned())
+    }
+
+    /// The signal that an attribute stands for.
+    pub fn decode(attribute: &str, value: &str) -> Option<Self> {
+        let kind: SignalKind = SignalKind::of(attribute)?;
+        let subject: String = attribute.strip_prefix(kind.prefix())?.to_owned();
+        Some(match (kind, value) {
+            (SignalKind::Gateways, "0" | "1") => Self::Gateways { is_reached: value == "1" },
+            (SignalKind::Gateways, _) => return None,
+            (SignalKind::Claimed, _) => Self::Claimed { resource: subject },
+            (SignalKind::Claiming, _) => Self::Claiming { resource: subject },
+            (SignalKind::ClaimError, _) => Self::ClaimError { resource: subject, error: value.to_owned() },
+            (SignalKind::RoutingError, _) => {
+                Self::RoutingError { resource: subject, error: value.to_owned() }
+            }
+            (SignalKind::LateMaster, _) => Self::LateMaster { resource: subject },
+            (SignalKind::DrillScripts, "failed") => Self::DrillScripts(DrillScripts::Failed),
+            (SignalKind::DrillScripts, _) => Self::DrillScripts(DrillScripts::Running),
+            (SignalKind::Operation, _) => {
+                let (id, rest) = subject.split_once('-')?;
+                let (number, unstopped) = rest.split_once('-')?;
+                Self::Operation {
+                    id: id.parse().ok()?,
+                    phase: *PHASES.get(number.parse::<usize>().ok()?)?,
+                    unstopped: unstopped.parse().ok()?,
+                }
+            }
+        })
+    }
+}
+
+impl SignalChange {
+    /// Publishes the signal, or without one retracts that of this name.
+    pub fn to(signal: Option<NodeSignal>, name: &SignalName) -> Self {
+        signal.map_or_else(|| Self::Retract(name.clone()), Self::Publish)
+    }
+
+    /// The attribute and its new value.
+    pub(crate) fn encode(&self) -> (String, Option<String>) {
+        match self {
+            Self::Publish(signal) => {
+                let (name, value) = signal.encode();
+                (name.0, Some(value))
+            }
+            Self::Retract(name) => (name.0.clone(), None),
+        }
+    }
+}
+
+impl NodeStatus {
+    /// The node's signal of this name. Configured and permanent attributes are no signals.
+    pub fn signal(&self, name: &SignalName) -> Option<NodeSignal> {
+        NodeSignal::decode(&name.0, &self.attributes.get(&name.0)?.to_string())
+    }
+
+    /// All of the node's signals.
+    pub fn signals(&self) -> impl Iterator<Item = NodeSignal> {
+        self.attributes.iter().filter_map(|(name, value)| NodeSignal::decode(name, &value.to_string()))
+    }
+
+    /// None if the node has no `gateways`, or no steady result.
+    pub fn reaches_gateway(&self) -> Option<bool> {
+        self.signal(&SignalKind::Gateways.name())
+            .map(|signal| signal == NodeSignal::Gateways { is_reached: true })
+    }
+}
