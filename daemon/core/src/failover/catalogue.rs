@@ -142,6 +142,11 @@ impl Catalogue {
         self.resources.get(name).map(|entry| &entry.resource)
     }
 
+    /// Whether a resource is configured with another kind or agent than this.
+    pub(super) fn has_other_agent(&self, former: &Resource) -> bool {
+        self.resource(&former.name).is_some_and(|now| now.kind != former.kind || now.agent != former.agent)
+    }
+
     /// The digest of its definition.
     pub(super) fn digest(&self, name: &str) -> Definition {
         self.resources.get(name).map_or(Definition::Missing, |entry| entry.digest)

@@ -1,5 +1,6 @@
 //! Small clusters in which every message arrives at once, step by step.
 
+mod agents;
 mod attributes;
 mod blame;
 mod builds;

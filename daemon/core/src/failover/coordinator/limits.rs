@@ -12,7 +12,7 @@ pub(super) fn limit_plan<'a>(
     desired: &'a Desired,
     status: &mut Status,
 ) -> Cow<'a, Desired> {
-    source.add_unprotected(status);
+    source.add_former_definitions(status);
     // A node that is heard does not stop its resources under these rules, so they must not start here.
     let keeps = matches!(desired.cluster.no_quorum_policy, NoQuorumPolicy::Ignore | NoQuorumPolicy::Freeze);
     if !desired.cluster.stonith_enabled && (keeps || source.context.config.is_pair) {

@@ -82,6 +82,7 @@ impl Executor {
         self.own.name =
             context.config.peers.get(&self.own.slot).map(|own| own.name.clone()).unwrap_or_default();
         updates.extend(self.own.mark_unmanaged(catalogue));
+        updates.extend(self.own.mark_other_agents(catalogue));
         self.tell_news(updates);
         self.obey_held(context);
     }

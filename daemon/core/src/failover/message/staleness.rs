@@ -9,6 +9,6 @@ pub(crate) enum Staleness {
     Unmanaged,
     /// One of those, on a node that shuts down and cannot be probed later.
     Leaving,
-    /// `resource refresh`. What the probe finds running counts as started with the present parameters.
+    /// `resource refresh`, or another agent. What the probe finds running counts as started with the present parameters.
     Refresh,
 }

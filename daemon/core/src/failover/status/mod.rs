@@ -14,11 +14,12 @@
 //! | `absence`, `watchdog` | how long a node has been unreachable; when its watchdog has reset it |
 //! | `memory` | fail counts and fencing history that outlast all nodes |
 //! | `standby`, `migration` | the standby plan; live migrations |
-//! | `protection`, `ungated`, `scores` | additions to the planner's input |
+//! | `protection`, `agent_changes`, `ungated`, `scores` | additions to the planner's input |
 //! | `journal` | events |
 //! | `restart` | what the next daemon gets |
 
 mod absence;
+mod agent_changes;
 mod book;
 mod calls;
 mod delivery;
@@ -39,6 +40,7 @@ use std::collections::{BTreeMap, VecDeque};
 use ringbeat_common::view::View;
 
 use self::absence::Absences;
+use self::agent_changes::AgentChanges;
 use self::book::Book;
 pub(super) use self::book::stale::RoutineUpdate;
 pub(super) use self::interface::{ResourceChange, StatusEvent, StatusInput};
@@ -67,6 +69,7 @@ pub(crate) struct ClusterStatus {
     absent: AbsenceReport,
     watch: Watch,
     protection: ProtectionChanges,
+    agent_changes: AgentChanges,
     standby: PlanState,
     journal: Journal,
     events: VecDeque<StatusEvent>,
@@ -82,6 +85,7 @@ impl ClusterStatus {
             absent: AbsenceReport::default(),
             watch: Watch::default(),
             protection: ProtectionChanges::default(),
+            agent_changes: AgentChanges::default(),
             standby: PlanState::default(),
             journal: Journal::default(),
             events: VecDeque::new(),
@@ -105,6 +109,7 @@ impl ClusterStatus {
                 }
                 if let Some(before) = &context.catalogue {
                     self.protection.note(before, next);
+                    self.agent_changes.note(&self.book, before, next);
                 }
             }
             StatusInput::Configured => {

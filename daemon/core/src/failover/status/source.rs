@@ -154,9 +154,10 @@ impl<'a> StatusSource<'a> {
         self.status.absences.has_old_member
     }
 
-    /// Adds the instances that a lost node may have started before their resource was moved from fencing to the lease.
-    pub(crate) fn add_unprotected(self, status: &mut Status) {
+    /// Adds what earlier configurations mean to a plan. Members that started at different times may differ in this.
+    pub(crate) fn add_former_definitions(self, status: &mut Status) {
         self.status.protection.add_instances(self.context, self.book, status);
+        self.status.agent_changes.add_probes(self.context, self.book, status);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Marks this node's records as stale, and takes the results of their probes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Own, end_monitors};
@@ -35,6 +36,18 @@ impl Own {
     pub(in crate::failover::executor) fn mark_refreshed(&mut self, refresh: &Refresh) -> Vec<Update> {
         let slot = self.slot;
         self.mark(|key, _| refresh.covers(slot, key).then_some(Staleness::Refresh))
+    }
+
+    /// A running resource is marked once its former agent has stopped it.
+    pub(in crate::failover::executor) fn mark_other_agents(&mut self, catalogue: &Catalogue) -> Vec<Update> {
+        let changed: BTreeSet<Key> =
+            self.definitions.keys().filter(|key| self.has_other_agent(key, catalogue)).cloned().collect();
+        self.mark(|key, record| (changed.contains(key) && !record.is_active()).then_some(Staleness::Refresh))
+    }
+
+    fn has_other_agent(&self, key: &Key, catalogue: &Catalogue) -> bool {
+        self.definitions.get(key).is_some_and(|former| catalogue.has_other_agent(former))
+            && catalogue.is_probed(key)
     }
 
     fn mark(&mut self, cause_of: impl Fn(&Key, &mut Record) -> Option<Staleness>) -> Vec<Update> {
@@ -100,6 +113,7 @@ impl Own {
     ) {
         let probe = self.reprobes.remove(key);
         let Some(catalogue) = catalogue.filter(|_| ended != Ended::Cancelled) else { return };
+        let has_other_agent: bool = self.has_other_agent(key, catalogue);
         let unmanaged = Staleness::of(&key.resource, &self.name, catalogue);
         let Some(record) = self.records.get_mut(key) else { return };
         record.stale = match probe {
@@ -117,6 +131,9 @@ impl Own {
             None if matches!(task, Task::Start | Task::Stop | Task::MigrateFrom) => unmanaged,
             None => record.stale.max(unmanaged),
         };
+        if has_other_agent && !record.is_active() {
+            record.stale = Some(Staleness::Refresh);
+        }
         forget_removed(key, record, catalogue);
     }
 }
