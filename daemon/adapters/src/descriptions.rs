@@ -9,8 +9,6 @@ use std::time::Duration;
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome};
 
-/// Orders for descriptions have numbers from here on, above those about what was left running.
-const FIRST_DESCRIPTION: u64 = (1 << 61) + (1 << 60);
 /// So long an agent may take to describe itself: somebody waits for it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// So many agents describe themselves at once, beside all that they are there for. A resource's name has no space.
@@ -45,7 +43,7 @@ impl Descriptions {
         if self.asked.values().any(|asked| *asked == name) {
             return None;
         }
-        let id = FIRST_DESCRIPTION + self.count;
+        let id = self.count;
         self.count += 1;
         self.known.remove(&name);
         self.asked.insert(id, name);

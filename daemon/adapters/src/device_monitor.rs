@@ -16,8 +16,6 @@ use super::failures::cut;
 use super::outlet_tests::OutletTests;
 use ringbeat_core::node::controller::parameters_for;
 
-/// Orders for tests have numbers from here on, above those that ask for units.
-const FIRST_TEST: u64 = (1 << 61) + (1 << 60) + (1 << 59) + (1 << 58);
 const INTERVAL_MS: u64 = 60_000;
 /// A failing device is tested at least this often, in ms.
 const FAILING_INTERVAL_MS: u64 = 10_000;
@@ -110,7 +108,7 @@ impl DeviceMonitor {
         due.sort_by_key(|(_, tested)| tested.due_ms);
         let mut orders = Vec::new();
         for (action, tested) in due.into_iter().take(TESTS_MAX.saturating_sub(running)) {
-            let (id, device) = (FIRST_TEST + self.count, &tested.device);
+            let (id, device) = (self.count, &tested.device);
             let (action, node) = tested.step.clone().unwrap_or((action, None));
             tested.agent = descriptions
                 .find(&Agent::Fence(device.agent.clone()))

@@ -1,8 +1,8 @@
 //! Health reports: each node sends its build, the details of its failures, the results of its tracks and fence device tests,
 //! its full disks, and the resources that it could not start, to all members.
 //!
-//! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node; no decision depends on them. A report is JSON, is sent whole
-//! when it changes and after each view change, and is not persisted.
+//! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node. `cluster takeover` also takes the other engine's
+//! holders from them. A report is JSON, is sent whole when it changes and after each view change, and is not persisted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ struct DiskReport {
 }
 
 /// The result of a repeated check of this machine.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Obstacles {
     /// By resource: why it could not start here.
     Resources(BTreeMap<String, String>),
@@ -84,9 +84,11 @@ pub struct HealthEvents {
 /// What a round of [`Health::report`] asks for.
 #[derive(Default)]
 pub struct HealthWork {
-    /// For the agents.
-    pub orders: Vec<Order>,
-    /// The ids of orders to cancel.
+    /// Requests for the metadata of fence agents.
+    pub descriptions: Vec<Order>,
+    /// Tests of fence devices.
+    pub tests: Vec<Order>,
+    /// The ids of tests to cancel.
     pub cancelled: Vec<u64>,
     /// This node's report, for the ring.
     pub message: Option<Bytes>,
@@ -230,12 +232,12 @@ impl Health {
             return work;
         }
         if self.assigned != (controller.view(), controller.version()) {
-            work.orders = self.assign_devices(controller, descriptions, now_ns);
+            work.descriptions = self.assign_devices(controller, descriptions, now_ns);
         }
         if controller.devices().pending().next().is_none()
             && controller.machine().pending_fencings().next().is_none()
         {
-            work.orders.extend(self.monitor.poll(descriptions, now_ns / MS));
+            work.tests.extend(self.monitor.poll(descriptions, now_ns / MS));
         } else {
             work.cancelled = self.monitor.interrupt();
         }
@@ -335,21 +337,14 @@ impl Health {
         Some(events)
     }
 
-    /// Takes the details of an outcome. Whether it was that of a device test, which needs nothing else.
-    pub fn note_outcome(
-        &mut self,
-        outcome: &Outcome,
-        controller: &Controller,
-        now_ns: u64,
-        wall_ms: u64,
-    ) -> bool {
-        if self.monitor.heard(outcome, now_ns / MS, wall_ms) {
-            self.is_changed = true;
-            return true;
-        }
-        let Some(act) = controller.actions().get(&outcome.id).map(|running| &running.act) else {
-            return false;
-        };
+    /// Takes the outcome of a device test.
+    pub fn note_test(&mut self, outcome: &Outcome, now_ns: u64, wall_ms: u64) {
+        self.is_changed |= self.monitor.heard(outcome, now_ns / MS, wall_ms);
+    }
+
+    /// Takes the details of an action's outcome.
+    pub fn note_outcome(&mut self, outcome: &Outcome, controller: &Controller, wall_ms: u64) {
+        let Some(act) = controller.actions().get(&outcome.id).map(|running| &running.act) else { return };
         let is_absent = act.task == Task::Probe && outcome.code == Code::NotRunning;
         if outcome.code == Code::Success && act.task == Task::Stop {
             self.own.forget_evidence(&outcome.resource);
@@ -364,7 +359,6 @@ impl Health {
                 self.is_changed = true;
             }
         }
-        false
     }
 
     /// Takes an event of the journal. A node of an older release sends no report, so this is all that is known of its failures.

@@ -1,4 +1,5 @@
-//! Translates between the controller, the agents and the reports of the control socket.
+//! The failover thread as one machine, [`node::FailoverNode`], and the conversions between the controller, the agents and the
+//! control socket.
 //!
 //! Like the core it has no I/O and reads no clock. It is a crate of its own because the core must not depend on the types of
 //! agents or of the control socket.
@@ -11,6 +12,7 @@ pub mod known;
 pub mod legacy;
 pub mod looks;
 pub mod members;
+pub mod node;
 pub mod operations;
 pub mod orders;
 pub mod outcomes;

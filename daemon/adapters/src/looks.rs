@@ -15,8 +15,6 @@ use ringbeat_core::policy::desired::{Desired, FenceDevice};
 use super::descriptions::{Descriptions, Silence};
 use super::orders::agent_of;
 
-/// Orders that ask for units have numbers from here on, above those of descriptions.
-const FIRST_UNIT: u64 = (1 << 61) + (1 << 60) + (1 << 59);
 /// What the daemon itself hands to every fence agent.
 const GIVEN: [&str; 4] = ["action", "plug", "port", "nodename"];
 
@@ -52,7 +50,7 @@ impl Looks {
             match agent_of(resource) {
                 Ok(agent @ Agent::Ocf { .. }) => asked.push(agent),
                 Ok(agent @ Agent::Systemd(_)) => {
-                    let id = FIRST_UNIT + self.count;
+                    let id = self.count;
                     self.count += 1;
                     units.insert(id, resource.name.clone());
                     // A resource's name has no space.

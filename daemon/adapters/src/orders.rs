@@ -82,7 +82,7 @@ pub fn look_at(id: u64, name: &str, resource: &Resource, fence: Fence) -> Option
 }
 
 /// The order for a fence agent.
-pub fn device_order(order: DeviceOrder) -> Order {
+pub fn device_order(id: u64, order: DeviceOrder) -> Order {
     let action = match order.action {
         DeviceAction::Off => Action::Off,
         DeviceAction::Reboot => Action::Reboot,
@@ -91,7 +91,7 @@ pub fn device_order(order: DeviceOrder) -> Order {
         DeviceAction::OnAgain => Action::OnAgain,
     };
     let (parameters, timeout) = (order.parameters, Duration::from_millis(order.timeout_ms));
-    Order { parameters, timeout, ..Order::new(order.id, &order.queue, action, Agent::Fence(order.agent)) }
+    Order { parameters, timeout, ..Order::new(id, &order.queue, action, Agent::Fence(order.agent)) }
 }
 
 /// The order for a ping check.

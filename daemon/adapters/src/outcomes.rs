@@ -13,14 +13,7 @@ use ringbeat_core::policy::status::HardError;
 /// Reports the outcome of an action.
 pub fn finish(outcome: Outcome, controller: &mut Controller, now_ns: u64) {
     let Outcome { id, code, reason, started_ns, exit_status, .. } = outcome;
-    let Some(act) = controller.actions().get(&id).map(|running| &running.act) else {
-        // It may be a reload.
-        let ended =
-            if matches!(code, Code::Success | Code::Cancelled) { ended_by(code) } else { Ended::Failed };
-        let reason =
-            if reason.is_empty() { format!("exit code {}", exit_status.unwrap_or(1)) } else { reason };
-        return controller.handle(ControllerInput::ReloadEnded { id, ended, reason }, now_ns);
-    };
+    let Some(act) = controller.actions().get(&id).map(|running| &running.act) else { return };
     if code == Code::Cancelled && brings_up(act.task) {
         // These are never cancelled, so its permission has expired.
         return controller.handle(ControllerInput::ActionLate(id), now_ns);
@@ -38,6 +31,14 @@ pub fn finish(outcome: Outcome, controller: &mut Controller, now_ns: u64) {
     };
     let error = exit_status.and_then(|status| hard_error(act, status));
     controller.handle(ControllerInput::ActionEnded(ActionResult { id, ended, reason, error }), now_ns);
+}
+
+/// What the outcome of a reload means.
+pub fn reload_result(outcome: Outcome) -> ControllerInput {
+    let Outcome { id, code, reason, exit_status, .. } = outcome;
+    let ended = if matches!(code, Code::Success | Code::Cancelled) { ended_by(code) } else { Ended::Failed };
+    let reason = if reason.is_empty() { format!("exit code {}", exit_status.unwrap_or(1)) } else { reason };
+    ControllerInput::ReloadEnded { id, ended, reason }
 }
 
 /// What the outcome of a fence agent means.

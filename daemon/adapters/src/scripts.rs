@@ -8,7 +8,7 @@ use ringbeat_core::node::controller::Controller;
 use crate::failures::cut;
 
 /// An event, on its way to the journal.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ScriptNotice {
     /// Its kind.
     pub event: ScriptEvent,

@@ -14,27 +14,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use ringbeat_adapters::descriptions::Descriptions;
-use ringbeat_adapters::looks::Looks;
+use ringbeat_adapters::node::{FailoverNode, NodeInput};
 use ringbeat_adapters::{legacy, members};
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
-use ringbeat_core::failover::inspection::{self, Finding, Inspection, MemberQuery, MemberRequest, Question};
+use ringbeat_core::failover::inspection::{Finding, MemberQuery, MemberRequest, Question};
 use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::protocol;
 
 use super::Host;
 use super::observer::EngineObserver;
 use super::reading::parse;
-use super::runner::ActionRunner;
 use crate::messages::{FailoverDoor, FailoverMessage, Reply};
 use crate::sys::clock::boot_ns;
-use ringbeat_core::node::controller::{Controller, ControllerInput};
+use ringbeat_core::node::controller::Controller;
 
 /// The questions that are being asked here, and those that are being answered.
 pub(super) struct Inspector {
-    pub(super) inspection: Inspection,
-    pub(super) looks: Looks,
     /// Who waits for what the nodes say of a state, by the numbers of the questions.
     inspecting: BTreeMap<u64, Reply<InspectionReport>>,
     pub(super) host: Host,
@@ -45,10 +39,8 @@ pub(super) struct Inspector {
 }
 
 impl Inspector {
-    pub(super) fn new(own: u8, host: Host, door: FailoverDoor) -> Self {
+    pub(super) fn new(host: Host, door: FailoverDoor) -> Self {
         Self {
-            inspection: Inspection::new(own),
-            looks: Looks::default(),
             inspecting: BTreeMap::new(),
             host,
             door,
@@ -66,14 +58,11 @@ impl Inspector {
     /// Asks all members what only they can know of a state.
     pub(super) fn ask_all(
         &mut self,
-        mut wanted: MemberRequest,
+        wanted: MemberRequest,
         reply: Reply<InspectionReport>,
-        controller: &Controller,
+        node: &mut FailoverNode,
     ) {
-        if controller.machine().member().protocol() < protocol::OPERATIONS {
-            wanted = MemberRequest::Validate(legacy::encode(wanted));
-        }
-        match self.inspection.ask(&wanted, boot_ns()) {
+        match node.ask(wanted, boot_ns()) {
             Some(number) => drop(self.inspecting.insert(number, reply)),
             None => {
                 let text =
@@ -84,7 +73,7 @@ impl Inspector {
     }
 
     /// All members have answered, or nobody waits any longer.
-    fn answer_inspection(
+    pub(super) fn answer_inspection(
         &mut self,
         number: u64,
         found: BTreeMap<u8, Option<Vec<Finding>>>,
@@ -110,62 +99,24 @@ impl Inspector {
         let _ = reply.send(Ok(report));
     }
 
-    /// Hands the machine that asks all nodes an input.
-    pub(super) fn inspect(&mut self, input: inspection::Input) {
-        self.inspection.handle(input, boot_ns());
-    }
-
-    /// Carries out what that machine says, and returns its messages for the ring.
-    pub(super) fn carry_out(
-        &mut self,
-        controller: &mut Controller,
-        runner: &mut ActionRunner,
-    ) -> Vec<(Bytes, bool)> {
-        let mut messages = Vec::new();
-        while let Some(output) = self.inspection.poll_output() {
-            match output {
-                inspection::Output::Submit { bytes } => messages.push((bytes, false)),
-                inspection::Output::Answer { number, findings } => {
-                    self.answer_inspection(number, findings, controller)
-                }
-                inspection::Output::Look { question, subject } => match legacy::decode(subject) {
-                    MemberRequest::Query(MemberQuery::NodeCheck) => {
-                        node_check::start(self.host.clone(), self.door.clone(), question)
-                    }
-                    // A witness carries out nothing.
-                    _ if controller.is_witness() => {
-                        self.inspect(inspection::Input::Looked { question, findings: Vec::new() })
-                    }
-                    MemberRequest::Query(MemberQuery::History(scope)) => {
-                        history::start(
-                            self.host.clone(),
-                            self.door.clone(),
-                            question,
-                            members::history_query(scope),
-                        );
-                    }
-                    MemberRequest::Reload(request) => {
-                        controller.handle(ControllerInput::Reload { question, request }, boot_ns())
-                    }
-                    MemberRequest::Validate(text) => match read(&text) {
-                        Ok(wanted) => self.validate(question, wanted, controller, runner),
-                        Err(finding) => {
-                            self.inspect(inspection::Input::Looked { question, findings: vec![finding] })
-                        }
-                    },
-                },
+    /// Answers on a thread of its own, because a disk may hang.
+    pub(super) fn query(&self, question: Question, query: MemberQuery) {
+        match query {
+            MemberQuery::NodeCheck => node_check::start(self.host.clone(), self.door.clone(), question),
+            MemberQuery::History(scope) => {
+                history::start(self.host.clone(), self.door.clone(), question, members::history_query(scope))
             }
         }
-        messages
     }
 
-    fn validate(
-        &mut self,
-        question: Question,
-        wanted: Desired,
-        controller: &Controller,
-        runner: &mut ActionRunner,
-    ) {
+    pub(super) fn validate(&self, question: Question, text: &str, node: &mut FailoverNode) {
+        let wanted: Desired = match read(text) {
+            Ok(wanted) => wanted,
+            Err(finding) => {
+                return node.handle(NodeInput::Answer { question, findings: vec![finding] }, boot_ns());
+            }
+        };
+        let controller: &Controller = node.controller();
         let (door, files, host) = (self.door.clone(), wanted.clone(), self.host.clone());
         let watchdog = Self::unusable_watchdog(&wanted, controller);
         let in_use = Self::addresses_in_use(controller);
@@ -184,8 +135,7 @@ impl Inspector {
             tracing::warn!(%error, "cannot start a thread to validate the cluster configuration on this node");
             return;
         }
-        let orders = self.looks.begin(question, wanted, &mut runner.descriptions);
-        orders.into_iter().for_each(|order| runner.agents.order(order));
+        node.handle(NodeInput::Validate { question, wanted: Box::new(wanted) }, boot_ns());
     }
 
     /// Watchdog fencing is refused for two nodes. Where it is configured already, other changes only get a warning.
@@ -210,13 +160,6 @@ impl Inspector {
         let held =
             instances.filter(|it| it.role.is_active() || it.in_flight.is_some()).flat_map(|it| it.addresses);
         configured.chain(held).collect()
-    }
-
-    /// What was looked at here is told to whoever has asked.
-    pub(super) fn end_looks(&mut self, descriptions: &Descriptions) {
-        for (question, findings) in self.looks.ended(descriptions) {
-            self.inspect(inspection::Input::Looked { question, findings });
-        }
     }
 }
 

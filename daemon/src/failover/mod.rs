@@ -1,4 +1,4 @@
-//! Failover's thread: it drives the controller (`ringbeat_core::node::controller`), and runs its actions through the agents.
+//! Failover's thread: it does the I/O of `ringbeat_adapters::node::FailoverNode`.
 //!
 //! A plan may take a tenth of a second and an agent an hour, so neither the main loop nor the ring waits for this thread.
 
@@ -8,7 +8,6 @@ mod config_events;
 mod inspect;
 mod legacy_agents;
 mod observer;
-mod proposer;
 mod read_ahead;
 mod reading;
 mod roster;

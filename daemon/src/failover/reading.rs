@@ -6,13 +6,11 @@
 
 use std::sync::Arc;
 
+pub(super) use ringbeat_adapters::node::Reading;
 use ringbeat_admin::stored::{self, in_part};
 use ringbeat_core::policy::desired::{Desired, Notes};
 
 use crate::protocol::unknown;
-
-/// A state; or what can be read of it, and why it cannot be carried out.
-pub(super) type Reading = (Arc<Desired>, Option<String>);
 
 /// Reads a state that was proposed.
 pub(super) fn read(state: &str) -> Reading {

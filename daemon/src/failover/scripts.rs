@@ -37,25 +37,26 @@ pub(super) struct Scripts {
     door: FailoverDoor,
     thread: Option<Sender<Job>>,
     /// The tracks and claims that can be cancelled.
-    running: BTreeMap<u64, watch::Sender<()>>,
+    tracks: BTreeMap<u64, watch::Sender<()>>,
+    claims: BTreeMap<u64, watch::Sender<()>>,
 }
 
 impl Scripts {
     pub(super) const fn new(door: FailoverDoor) -> Self {
-        Self { door, thread: None, running: BTreeMap::new() }
+        Self { door, thread: None, tracks: BTreeMap::new(), claims: BTreeMap::new() }
     }
 
     /// Answers with [`FailoverMessage::Tracked`] after each run.
     pub(super) fn start_track(&mut self, id: u64, track: Track) {
         let (cancel, cancelled) = watch::channel(());
-        self.running.insert(id, cancel);
+        self.tracks.insert(id, cancel);
         self.send(Job::Track { id, track, cancelled });
     }
 
     /// Answers with [`FailoverMessage::Claimed`].
     pub(super) fn claim(&mut self, run: ClaimRun) {
         let (id, (cancel, cancelled)) = (run.id, watch::channel(()));
-        self.running.insert(id, cancel);
+        self.claims.insert(id, cancel);
         self.send(Job::Claim(run, cancelled));
         if self.thread.is_none() {
             self.door.tell(FailoverMessage::Claimed {
@@ -65,9 +66,12 @@ impl Scripts {
         }
     }
 
-    /// Returns whether `id` was that of a track or a claim.
-    pub(super) fn stop(&mut self, id: u64) -> bool {
-        self.running.remove(&id).is_some()
+    pub(super) fn stop_track(&mut self, id: u64) {
+        self.tracks.remove(&id);
+    }
+
+    pub(super) fn stop_claim(&mut self, id: u64) {
+        self.claims.remove(&id);
     }
 
     /// Answers with [`FailoverMessage::ScriptEnded`].

@@ -229,6 +229,11 @@ impl Failover {
         self.by_hand.has_refresh()
     }
 
+    /// An id that no action has, for another request to the supervisor.
+    pub(crate) const fn reserve_id(&mut self) -> u64 {
+        self.executor.reserve_id()
+    }
+
     /// The id and the meta attributes for an action on a running instance that is no step of a plan.
     pub(crate) fn reserve_action(&mut self, key: &Key) -> (u64, BTreeMap<String, String>) {
         self.executor.reserve_action(key)

@@ -103,7 +103,7 @@ fn cluster(number: u64) -> (Seed, u8) {
 /// Status, quorum and watchdogs are what a daemon knows. The results of the checks that need a host come from the world.
 fn forecast(world: &World, lost: u8) -> LossForecast {
     let (story, node) = (&world.upper.story, &world.nodes[0]);
-    let (controller, desired) = (&node.daemon.controller, &story.desired[0]);
+    let (controller, desired) = (node.daemon.failover.controller(), &story.desired[0]);
     let armed = controller.machine().member().armed_nodes().map(str::to_owned).collect();
     let mut facts = StandbyFacts { armed, ..StandbyFacts::default() };
     for (slot, name) in &controller.nodes().names {

@@ -99,7 +99,9 @@ fn statuses(seed: Seed) -> Vec<Status> {
     for (turn, ms) in (0..world.plan.trouble_ns / MS).step_by(20).enumerate() {
         world.run_until(BEGIN_NS + ms * MS);
         let slot = turn % world.nodes.len();
-        all.extend(world.nodes[slot].daemon.controller.machine().status(world.local_ns(slot as u8)));
+        all.extend(
+            world.nodes[slot].daemon.failover.controller().machine().status(world.local_ns(slot as u8)),
+        );
     }
     all.dedup();
     all

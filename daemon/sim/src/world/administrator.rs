@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use ringbeat_core::failover::Input;
-use ringbeat_core::failover::inspection::{Question, ResourceReload};
+use ringbeat_core::failover::inspection::{MemberRequest, ResourceReload};
 use ringbeat_core::keyring::Held;
 use ringbeat_core::node::admin::{
     AdminProgress, AdminRequest, HostAction, HostStep, RecoveryCause, Requester, WaitReason,
     drill_fencing_reason,
 };
-use ringbeat_core::node::controller::ControllerInput;
 use ringbeat_core::slots::bits;
 
 use super::controller::Job;
@@ -106,13 +105,8 @@ impl World {
                 }))
             }
             Command::Reload => {
-                let (question, request) = (
-                    Question { slot, number: self.now_ns },
-                    ResourceReload { resources, node: None, signal: None },
-                );
-                let job = Job::Control(Box::new(ControllerInput::Reload { question, request }));
-                return bits(self.facts.network.joinable[usize::from(slot)])
-                    .for_each(|it| self.tell_failover(it, job.clone()));
+                let request = ResourceReload { resources, node: None, signal: None };
+                return self.tell_failover(slot, Job::Ask(MemberRequest::Reload(request)));
             }
             Command::RotateKey => {
                 return (0..self.plan.nodes)
@@ -124,16 +118,16 @@ impl World {
 
     /// The request has reached the failover thread.
     pub(crate) fn begin_operation(&mut self, slot: u8, request: &AdminRequest) {
-        let before = self.daemon(slot).controller.operations(None);
+        let before = self.daemon(slot).failover.controller().operations(None);
         let by = Requester { author: "somebody".to_owned(), reason: String::new() };
-        let begun = self.daemon(slot).controller.begin_operation(request, Some(by));
+        let begun = self.daemon(slot).failover.controller_mut().begin_operation(request, Some(by));
         self.note(|| format!("{slot}: {begun:?}"));
         let Some(id) = begun.id else {
             let broken = operations::refused(self, slot, &before);
             return self.wrong.extend(broken);
         };
         if let AdminRequest::Recover(_) = request {
-            let absent = !self.daemon(slot).controller.view().members & self.slots(|_| true);
+            let absent = !self.daemon(slot).failover.controller().view().members & self.slots(|_| true);
             let broken =
                 bits(absent).find_map(|it| super::promises::undisturbed::by_confirmation(self, slot, it));
             self.wrong.extend(broken);
@@ -163,7 +157,7 @@ impl World {
     pub(crate) fn follow_operations(&mut self) {
         for followed in std::mem::take(&mut self.upper.admin.followed) {
             let slot = followed.slot;
-            let report = self.daemon(slot).controller.operations(Some(followed.id)).pop();
+            let report = self.daemon(slot).failover.controller().operations(Some(followed.id)).pop();
             match report.map(|it| it.progress).filter(|_| self.answers(slot)) {
                 _ if self.now_ns > followed.until_ns => {}
                 Some(AdminProgress::Waiting(WaitReason::Host(HostStep {
@@ -192,7 +186,7 @@ impl World {
             }
         }
         for slot in bits(self.slots(|slot| self.phase == Phase::Mended && self.answers(slot))) {
-            for operation in self.daemon(slot).controller.operations(None) {
+            for operation in self.daemon(slot).failover.controller().operations(None) {
                 match operation.progress {
                     AdminProgress::Waiting(WaitReason::Host(HostStep {
                         action: HostAction::Recover,

@@ -1,35 +1,34 @@
-//! The failover thread: it feeds the controller, and has the world carry out the outputs.
+//! The failover thread: it feeds the shipped machine, and has the world carry out the outputs.
 
 use std::sync::Arc;
 
-use ringbeat_core::failover::{self, Ended, Version};
-use ringbeat_core::fencing::Answer;
+use ringbeat_adapters::node::{NodeInput, NodeOutput, Reading, StoredHistory};
+use ringbeat_adapters::trial::Observation;
+use ringbeat_agents::Code;
+use ringbeat_control::Event;
+use ringbeat_core::failover;
+use ringbeat_core::failover::inspection::{MemberRequest, is_of_inspection};
 use ringbeat_core::node::admin::AdminRequest;
-use ringbeat_core::node::controller::{
-    ActionResult, Check, CheckResult, ClaimResult, ControllerInput, NodeRequest, Output,
-};
+use ringbeat_core::node::controller::NodeRequest;
 use ringbeat_core::node::floating::{self, AddressOptions};
-use ringbeat_core::node::messages::{ToController, ToSupervisor};
-use ringbeat_core::node::restart::LoadedConfiguration;
+use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::policy::desired::Kind;
+use ringbeat_core::policy::desired::{Desired, Role};
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::state::Entry;
 
+use super::World;
 use super::node::Daemon;
 use super::plan::{Fault, MS};
 use super::promises::{agreed_status, needless, nothing_old, operations, timely, undisturbed};
-use super::resources::Happening;
+use super::story::Story;
 use super::threads::Thread;
-use super::{Event, World};
 
 /// The controller has a round at least so often.
 const ROUND_NS: u64 = 1000 * MS;
 /// A daemon that has fenced itself is started again after so long, at the most.
 const RESTART_MS: u64 = 600;
-/// The interval of ping checks and tracks.
-const CHECK_NS: u64 = 200 * MS;
 
 /// What the failover thread is given.
 #[derive(Clone, Debug)]
@@ -38,131 +37,126 @@ pub(crate) enum Job {
     /// A configuration that may be committed soon.
     Pending(Arc<Entry>),
     Committed(Arc<Entry>),
-    /// The proposal that was made from this version has an answer.
-    Answered(Version),
-    /// An input from an administrator or an agent.
+    /// An administrator's cleanup or fencing.
     Input(failover::Input),
     /// An administrator confirms that a node is off.
     Confirm(u8),
     Operation(AdminRequest),
-    Control(Box<ControllerInput>),
-    /// An action has a result.
-    Ended {
-        id: u64,
-        ended: Ended,
-    },
-    Checked {
-        id: u64,
-        result: CheckResult,
-    },
-    Claimed(u64, ClaimResult),
-    /// The notify script of this resource has ended.
-    ScriptEnded(String),
-    /// A fence device has answered.
-    Device {
-        id: u64,
-        answer: Answer,
-    },
+    Ask(MemberRequest),
+    Node(Box<NodeInput>),
 }
 
-pub(crate) const fn version_of(entry: &Entry) -> Version {
-    Version { view: entry.version.view, index: entry.version.index }
+impl From<NodeInput> for Job {
+    fn from(input: NodeInput) -> Self {
+        Self::Node(Box::new(input))
+    }
+}
+
+/// How a node reads a configuration. Until the trouble ends, an old build can read only the first.
+pub(crate) fn read_as(story: &Story, slot: u8, is_calm: bool) -> impl Fn(&Entry) -> Reading {
+    move |entry| (story.read(entry).expect("a configuration"), read_error(story, slot, is_calm, entry))
+}
+
+fn read_error(story: &Story, slot: u8, is_calm: bool, entry: &Entry) -> Option<String> {
+    let is_first: bool =
+        story.value(&entry.change.value).is_some_and(|desired| Arc::ptr_eq(desired, &story.desired[0]));
+    (story.old_builds >> slot & 1 == 1 && !is_calm && !is_first).then(|| "it has an unknown key".to_owned())
 }
 
 impl World {
     pub(crate) fn failover_round(&mut self, slot: u8) {
         let (now_ns, wall_ns) = (self.local_ns(slot), self.wall_ns());
-        let Daemon { controller, replication, .. } = self.daemon(slot);
-        controller
-            .handle(ControllerInput::Round { store: replication.replica().condition(), wall_ns }, now_ns);
+        let Daemon { failover, replication, .. } = self.daemon(slot);
+        failover.handle(NodeInput::Round { store: replication.replica().condition(), wall_ns }, now_ns);
         while self.drain_controller(slot)
             && let Some(job) = self.daemon(slot).jobs.pop_front()
         {
             self.take_job(slot, job, now_ns);
         }
-        let is_up = self.upper.machines[usize::from(slot)].host.outages == 0;
-        self.daemon(slot).controller.check_interfaces(|_, _| is_up, now_ns);
-        self.daemon(slot).controller.handle(ControllerInput::Tick, now_ns);
+        let is_up: bool = self.has_service_carrier(slot);
+        self.daemon(slot).failover.controller_mut().check_interfaces(|_, _| is_up, now_ns);
+        self.daemon(slot).failover.handle(NodeInput::Tick, now_ns);
         self.drain_controller(slot);
-        let next_ns = self.daemon(slot).controller.next_timeout().unwrap_or(u64::MAX);
+        let next_ns = self.daemon(slot).failover.next_timeout().unwrap_or(u64::MAX);
         self.set_timer(slot, Thread::Failover, next_ns.min(now_ns + ROUND_NS));
     }
 
     fn take_job(&mut self, slot: u8, job: Job, now_ns: u64) {
-        let Daemon { controller, read_ahead, .. } = &mut self.nodes[usize::from(slot)].daemon;
-        let reason = "as the dice would have it".to_owned();
+        let Daemon { failover, read_ahead, .. } = &mut self.nodes[usize::from(slot)].daemon;
         match job {
-            Job::Message(message @ ToController::Deliver { .. }) => {
-                let (was_apart, before) =
-                    (controller.is_apart(), controller.actions().keys().copied().collect());
-                controller.handle(message, now_ns);
-                self.wrong.extend(was_apart.then(|| nothing_old::broken(controller, &before)).flatten());
+            Job::Message(ToController::Deliver { from, bytes }) if !is_of_inspection(&bytes) => {
+                let was_apart: bool = failover.controller().is_apart();
+                let before = failover.controller().actions().keys().copied().collect();
+                failover.handle(NodeInput::Message(ToController::Deliver { from, bytes }), now_ns);
+                if was_apart {
+                    self.wrong.extend(nothing_old::broken(failover.controller(), &before));
+                }
                 let broken = agreed_status::broken(self, slot);
                 self.wrong.extend(broken);
             }
-            Job::Message(message) => controller.handle(message, now_ns),
-            Job::Input(input) => controller.handle(input, now_ns),
-            Job::Pending(entry) => *read_ahead = self.upper.story.read(&entry).map(|it| (entry.version, it)),
-            Job::Committed(entry) => self.configure(slot, &entry, now_ns),
-            Job::Answered(from) => {
-                controller.handle(ControllerInput::ProposalEnded { from, result: Ok(()) }, now_ns)
+            Job::Message(message) => failover.handle(NodeInput::Message(message), now_ns),
+            Job::Node(input) => failover.handle(*input, now_ns),
+            Job::Input(input) => failover.controller_mut().handle(input, now_ns),
+            Job::Pending(entry) => {
+                *read_ahead = self.upper.story.read(&entry).map(|desired| (entry.version, desired))
             }
-            Job::Control(input) => controller.handle(*input, now_ns),
+            Job::Committed(entry) => self.configure(slot, &entry, now_ns),
             Job::Operation(request) => self.begin_operation(slot, &request),
+            Job::Ask(request) => {
+                failover.ask(request, now_ns);
+            }
             Job::Confirm(target) => {
-                if controller
-                    .request(NodeRequest::Fence { slot: target, reason, is_confirmed: true, stays_off: None })
-                    .is_ok()
-                {
+                let request = NodeRequest::Fence {
+                    slot: target,
+                    reason: "it is off".to_owned(),
+                    is_confirmed: true,
+                    stays_off: None,
+                };
+                if failover.controller_mut().request(request).is_ok() {
                     self.wrong.extend(undisturbed::by_confirmation(self, slot, target));
                 }
-            }
-            Job::Ended { id, ended } => controller.handle(
-                ControllerInput::ActionEnded(ActionResult { id, ended, reason, error: None }),
-                now_ns,
-            ),
-            Job::Checked { id, result } => {
-                controller.check_ended(id, result, now_ns);
-            }
-            Job::Claimed(id, result) => controller.handle(ControllerInput::ClaimEnded { id, result }, now_ns),
-            Job::ScriptEnded(resource) => {
-                controller.handle(ControllerInput::ScriptEnded { resource, has_failed: false }, now_ns)
-            }
-            Job::Device { id, answer } => {
-                controller.handle(ControllerInput::DeviceAnswered { id, answer, reason }, now_ns)
             }
         }
     }
 
-    /// A witness reads no configuration, and an old build only the first.
-    fn configure(&mut self, slot: u8, entry: &Entry, now_ns: u64) {
-        let (story, Daemon { controller, read_ahead, .. }) =
-            (&self.upper.story, &mut self.nodes[usize::from(slot)].daemon);
-        let ahead = read_ahead.take_if(|(version, _)| *version == entry.version).map(|it| it.1);
+    fn configure(&mut self, slot: u8, entry: &Arc<Entry>, now_ns: u64) {
+        let story: &Story = &self.upper.story;
+        let Daemon { failover, read_ahead, replication, .. } = &mut self.nodes[usize::from(slot)].daemon;
+        let ahead = read_ahead.take_if(|(version, _)| *version == entry.version).map(|(_, desired)| desired);
         let Some(desired) = ahead.or_else(|| story.read(entry)) else { return };
-        let desired = if controller.is_witness() { Arc::default() } else { desired };
-        let is_first = story.value(&entry.change.value).is_some_and(|it| Arc::ptr_eq(it, &story.desired[0]));
-        let mut loaded = LoadedConfiguration::whole(version_of(entry), Arc::clone(&desired));
-        if story.old_builds >> slot & 1 == 1 && self.calm.is_none() && !is_first && !controller.is_witness() {
-            let history = self.upper.machines[usize::from(slot)].record.history.entries().iter().rev();
-            let mut readable = history.filter(|it| {
-                story.value(&it.change.value).is_some_and(|it| Arc::ptr_eq(it, &story.desired[0]))
-            });
-            let last = readable
-                .find(|it| it.version < entry.version)
-                .filter(|_| controller.machine().member().is_unconfirmed());
-            let last = last.and_then(|it| Some((version_of(it), story.read(it)?)));
-            (loaded.is_partial, loaded.fallback) = (true, last);
+        // A witness reads no configuration.
+        let (desired, error) = if failover.controller().is_witness() {
+            Reading::default()
+        } else {
+            (desired, read_error(story, slot, self.calm.is_some(), entry))
+        };
+        failover.commit(
+            entry,
+            (Arc::clone(&desired), error),
+            StoredHistory {
+                history: &replication.replica().record().history,
+                read: &read_as(story, slot, self.calm.is_some()),
+            },
+            now_ns,
+        );
+        self.use_configuration(slot, &desired);
+    }
+
+    fn use_configuration(&mut self, slot: u8, desired: &Desired) {
+        self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(desired)));
+        if desired.is_trial() {
+            // The other engine has all resources on the first node.
+            let held = desired.resources.iter().filter(|_| slot == 0);
+            let roles = held.map(|resource| (resource.name.clone(), Role::Started)).collect();
+            let attributes = [("site".to_owned(), slot.to_string())].into();
+            self.tell_failover(slot, NodeInput::Observed(Observation { roles, attributes }));
         }
-        controller.handle(ControllerInput::Committed(loaded), now_ns);
-        self.daemon(slot).configured = Some(entry.clone());
-        self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(&desired)));
     }
 
     /// Returns whether the daemon still lives.
     fn drain_controller(&mut self, slot: u8) -> bool {
         while self.nodes[usize::from(slot)].is_alive
-            && let Some(output) = self.daemon(slot).controller.poll_output()
+            && let Some(output) = self.daemon(slot).failover.poll_output()
         {
             if let Some(digest) = &mut self.digest {
                 digest.add(self.now_ns, slot, &output);
@@ -172,68 +166,75 @@ impl World {
         self.nodes[usize::from(slot)].is_alive
     }
 
-    fn controller_says(&mut self, slot: u8, output: Output) {
+    fn controller_says(&mut self, slot: u8, output: NodeOutput) {
         let (now_ns, machine) = (self.local_ns(slot), &mut self.upper.machines[usize::from(slot)]);
         match output {
-            Output::Run { act, begin_by_ns: Some(by_ns) } if now_ns > by_ns => {
-                self.daemon(slot).controller.handle(ControllerInput::ActionLate(act.id), now_ns);
-            }
-            Output::Run { act, .. } => {
+            NodeOutput::Run { act, order } => {
+                let id: u64 = order.id;
+                let is_late: bool = order.begin_by_ns.is_some_and(|by_ns| now_ns > by_ns);
+                self.nodes[usize::from(slot)].daemon.agent_jobs.insert(id, *order);
+                if is_late {
+                    return self.end_job(slot, id, Code::Cancelled);
+                }
                 machine.note_start(&act, None);
                 self.act(slot, act);
             }
-            Output::Ended { act, ended } => {
+            NodeOutput::Ended { act, ended } => {
                 machine.note_start(&act, Some(ended));
                 self.note(|| format!("{slot} has done {} {}: {ended:?}", act.task, act.key.resource));
             }
-            Output::Cancel(id) => {
-                machine.agents.monitors.remove(&id);
-                self.daemon(slot).cancelled.insert(id);
-            }
-            Output::Script { state, script } => self.run_script(slot, state, script.resource),
-            Output::Device(order) => self.switch(slot, &order),
-            Output::Forget(key) => drop(machine.starts.remove(&key)),
-            Output::Adopt { key, definition } => {
-                if definition.as_ref().is_none_or(|(resource, _)| resource.kind == Some(Kind::Service)) {
-                    self.look_at_left(slot, key, definition.is_none());
-                }
-            }
-            Output::Absent(report) => {
+            NodeOutput::Job(order) => self.begin_job(slot, &order),
+            NodeOutput::Cancel(id) => self.end_job(slot, id, Code::Cancelled),
+            NodeOutput::Script { state, script } => self.run_script(slot, state, script.resource),
+            NodeOutput::Forget(key) => drop(machine.starts.remove(&key)),
+            NodeOutput::Absent(report) => {
                 if self.disk_waits(slot, DurableFile::Absent).is_none() && !self.upper.story.loses_absent_file
                 {
                     self.nodes[usize::from(slot)].disk.absent = report;
                 }
             }
-            Output::Propose(proposal) => self.propose_notes(slot, &proposal),
-            Output::Save(running) => machine.saved.running = running,
-            Output::StartCheck { id, check } => {
-                self.daemon(slot).checks.insert(id, check);
-                let (session, wait_ns) =
-                    (self.nodes[usize::from(slot)].session, self.dice.within(MS, CHECK_NS));
-                self.after(wait_ns, Event::Above(Happening::Checks { slot, session, id }));
+            NodeOutput::Propose { from, change } => self.propose_notes(slot, from, &change),
+            NodeOutput::Save(running) => machine.saved.running = running,
+            NodeOutput::StartTrack { id, track } => self.start_track(slot, id, track.name),
+            NodeOutput::StopTrack(id) => {
+                self.daemon(slot).tracks.remove(&id);
             }
-            Output::StopCheck(id) => drop(self.daemon(slot).checks.remove(&id)),
-            Output::Claim(run) => self.call_provider(slot, &run),
+            NodeOutput::Claim(run) => self.call_provider(slot, &run),
             // The request is on its way all the same.
-            Output::CancelClaim(_) => {}
-            Output::ClaimEvent { resource, event } => {
-                self.note(|| format!("{slot}: claim of {resource}: {event:?}"))
+            NodeOutput::CancelClaim(_) => {}
+            NodeOutput::Event { event, resource, .. } => {
+                self.note(|| format!("{slot}: {resource}: {event:?}"));
+                if let Event::FenceDeviceFailed { tested_from, error } = event
+                    && self.upper.story.session_ns.is_some()
+                    && self.upper.story.devices.fails == 0
+                {
+                    self.wrong.push((
+                        "healthy_device",
+                        format!("{tested_from} reports {resource} as failed: {error}"),
+                    ));
+                }
             }
-            Output::Unconfirmed(desired) => {
-                self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(&desired)))
+            NodeOutput::Notice(notice) => self.note(|| format!("{slot}: {}", notice.text)),
+            // The simulated agents do not read the status, and the simulated machines have no files to check.
+            NodeOutput::StatusChanged => {}
+            NodeOutput::Query { question, .. } | NodeOutput::Validate { question, .. } => {
+                self.tell_failover(slot, NodeInput::Answer { question, findings: Vec::new() })
             }
-            Output::Draining(until_ns) => {
+            NodeOutput::Unconfirmed(desired) => self.use_configuration(slot, &desired),
+            NodeOutput::Draining(until_ns) => {
                 self.daemon(slot).restart.set_busy(until_ns);
                 self.continue_restart(slot);
             }
-            Output::Reload(reload) => {
+            NodeOutput::Signal(reload) => {
                 self.wrong.extend(operations::reload(self, slot, &reload.key));
-                let (session, wait_ns) =
-                    (self.nodes[usize::from(slot)].session, self.dice.within(MS, 500 * MS));
-                self.after(wait_ns, Event::Above(Happening::Reloaded { slot, session, id: reload.id }));
+                self.daemon(slot)
+                    .failover
+                    .handle(NodeInput::Signalled { id: reload.id, result: Ok(()) }, now_ns);
             }
-            Output::Reloaded { results, .. } => self.note(|| format!("{slot} has reloaded {results:?}")),
-            Output::WithdrawProposal => {
+            NodeOutput::Answers { findings, .. } => {
+                self.note(|| format!("{slot} has the answers {findings:?}"))
+            }
+            NodeOutput::WithdrawProposal => {
                 let daemon = self.daemon(slot);
                 daemon
                     .proposal
@@ -242,7 +243,7 @@ impl World {
                     .for_each(|(number, _)| daemon.replication.withdraw(number));
                 self.wake(slot, Thread::Ring);
             }
-            Output::Told(told) => {
+            NodeOutput::Told { told, .. } => {
                 if let failover::Told::Ordered {
                     task: Task::MigrateTo,
                     target: Some(target),
@@ -258,14 +259,14 @@ impl World {
                     u64::from(matches!(told, failover::Told::Fenced { is_dead: true, .. }));
                 self.note(|| format!("{slot} {told:?}"));
             }
-            Output::Released => {
+            NodeOutput::Released => {
                 // What a node in maintenance leaves running has no supervisor, as after a crash.
                 let has_ungated = machine.has_ungated();
                 self.facts.episode.dead |=
                     u64::from(has_ungated && timely::is_maintained(self, slot)) << slot;
                 self.tell_main(slot, Input::Message(ToSupervisor::Released));
             }
-            Output::SelfFence(reason) => {
+            NodeOutput::SelfFence(reason) => {
                 self.note(|| format!("{slot} fences itself: {reason}"));
                 self.upper.met.ended_itself += 1;
                 self.observe();
@@ -273,32 +274,22 @@ impl World {
                 let lasts_ns = self.dice.within(20, RESTART_MS) * MS;
                 self.befall(lasts_ns, Fault::Kill(slot));
             }
-            Output::Supervisor(message) => {
+            NodeOutput::Supervisor(message) => {
                 if let ToSupervisor::Prepare { view, .. } = message {
                     self.upper.plans.prepared(slot, view, self.upper.number);
                 }
                 let daemon = self.daemon(slot);
                 if let ToSupervisor::Address(order) = &message {
-                    let running = daemon.controller.actions().get(&order.id);
+                    let running = daemon.failover.controller().actions().get(&order.id);
                     daemon.address_acts.extend(running.map(|it| (order.id, it.act.clone())));
                 }
                 self.tell_main(slot, Input::Message(message));
             }
-            Output::Replication(message) => self.tell_ring(slot, message),
+            // Histories without resources test the ring with messages of their own, and count its frames.
+            NodeOutput::Replication(ToReplication::Submit(messages))
+                if !self.upper.story.has_resources()
+                    && messages.iter().all(|(bytes, _)| is_of_inspection(bytes)) => {}
+            NodeOutput::Replication(message) => self.tell_ring(slot, message),
         }
-    }
-
-    /// Ping checks and tracks pass while the service interface has its carrier.
-    pub(crate) fn run_check(&mut self, slot: u8, id: u64) {
-        let (node, is_up) =
-            (&self.nodes[usize::from(slot)], self.upper.machines[usize::from(slot)].host.outages == 0);
-        let result = match node.daemon.checks.get(&id) {
-            None => return,
-            Some(Check::Ping(_)) => CheckResult::Reached(is_up.into()),
-            Some(Check::Track(_)) if is_up => CheckResult::Passed,
-            Some(Check::Track(_)) => CheckResult::Failed("no carrier".to_owned()),
-        };
-        self.after(CHECK_NS, Event::Above(Happening::Checks { slot, session: node.session, id }));
-        self.tell_failover(slot, Job::Checked { id, result });
     }
 }

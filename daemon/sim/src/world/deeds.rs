@@ -1,8 +1,8 @@
 //! What people do to the cluster, and what becomes of processes by themselves.
 
+use ringbeat_adapters::node::NodeInput;
 use ringbeat_core::failover::Input;
 use ringbeat_core::node::admin::{AdminRequest, RecoveryCause};
-use ringbeat_core::node::controller::ControllerInput;
 use ringbeat_core::node::supervisor;
 use ringbeat_core::policy::desired::Action;
 use ringbeat_core::state::Record;
@@ -97,7 +97,7 @@ impl World {
             Deed::Restart(slot) => {
                 let (key, now_ns) = (self.upper.admin.keys(slot).used, self.local_ns(slot));
                 self.daemon(slot).restart.begin(key, now_ns);
-                self.tell_failover(slot, Job::Control(Box::new(ControllerInput::Drain)));
+                self.tell_failover(slot, NodeInput::Drain);
             }
             Deed::Recreate(slot) => {
                 self.note_failure(slot, None, Action::Start);

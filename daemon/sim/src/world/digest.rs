@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
 use std::path::PathBuf;
 
-use ringbeat_core::node::controller::Output;
+use ringbeat_adapters::node::NodeOutput;
 use ringbeat_core::node::messages::{ToReplication, ToSupervisor};
 
 use crate::runner;
@@ -20,18 +20,18 @@ impl HistoryDigest {
         Some(Self { directory: runner::text("RINGBEAT_DIGESTS")?.into(), hasher: DefaultHasher::new() })
     }
 
-    pub(crate) fn add(&mut self, now_ns: u64, slot: u8, output: &Output) {
+    pub(crate) fn add(&mut self, now_ns: u64, slot: u8, output: &NodeOutput) {
         match output {
-            Output::Replication(ToReplication::Submit(messages)) => {
+            NodeOutput::Replication(ToReplication::Submit(messages)) => {
                 (now_ns, slot, messages).hash(&mut self.hasher)
             }
-            Output::Run { .. }
-            | Output::Cancel(_)
-            | Output::Device(_)
-            | Output::Script { .. }
-            | Output::Claim(_)
-            | Output::Told(_)
-            | Output::Supervisor(ToSupervisor::Address(_)) => {
+            NodeOutput::Run { .. }
+            | NodeOutput::Cancel(_)
+            | NodeOutput::Job(_)
+            | NodeOutput::Script { .. }
+            | NodeOutput::Claim(_)
+            | NodeOutput::Told { .. }
+            | NodeOutput::Supervisor(ToSupervisor::Address(_)) => {
                 (now_ns, slot, format!("{output:?}")).hash(&mut self.hasher)
             }
             _ => {}

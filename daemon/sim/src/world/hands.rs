@@ -1,20 +1,20 @@
-//! Agents and fence devices: what they really do, and what they say of it. They are processes of their own, and go on when the
+//! Agents: what they really do, and what they say of it. They are processes of their own, and go on when the
 //! daemon that has begun them dies.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ringbeat_core::failover::{Act, Ended, Input, Key, StoredAbsence};
-use ringbeat_core::fencing::Answer;
-use ringbeat_core::node::controller::{DeviceAction, DeviceOrder};
+use ringbeat_adapters::node::{NodeInput, StoredHistory};
+use ringbeat_agents::{Attribute, Report, Scope};
+use ringbeat_core::failover::{Act, Ended, Key, StoredAbsence};
 use ringbeat_core::node::floating::{self, inherited};
 use ringbeat_core::node::messages::AddressOrder;
-use ringbeat_core::node::restart::{Inheritance, LeftResource, LoadedConfiguration, RestartState};
+use ringbeat_core::node::restart::{Inheritance, LeftResource, RestartState};
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
 use ringbeat_core::policy::desired::{Action, Desired, Fence, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
-use crate::world::controller::{Job, version_of};
+use crate::world::controller::read_as;
 use crate::world::machine::{Armed, Gate};
 use crate::world::plan::{Fault, MS};
 use crate::world::promises::notified::ScriptRun;
@@ -22,9 +22,6 @@ use crate::world::promises::{self, actions, needless, undisturbed};
 use crate::world::resources::Happening;
 use crate::world::story::Odds;
 use crate::world::{Event, World};
-
-/// A machine that is off boots by itself after so long: somebody looks after it.
-const OFF_NS: u64 = 20_000 * MS;
 
 /// What becomes of an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +35,7 @@ pub(crate) enum Fate {
 }
 
 impl World {
-    fn fate(&mut self, odds: Odds) -> Fate {
+    pub(super) fn fate(&mut self, odds: Odds) -> Fate {
         if self.calm.is_some() || !self.is_stormy() && odds.fails != 1000 {
             return Fate::Well;
         }
@@ -102,7 +99,7 @@ impl World {
         let session = self.nodes[usize::from(slot)].session;
         self.wrong.extend(promises::fence_before_start::broken(self, slot, &act));
         if self.refuses(slot, &act) {
-            return self.tell_failover(slot, Job::Ended { id: act.id, ended: Ended::Unable });
+            return self.end_action(slot, act.id, Ended::Unable);
         }
         let number = self.begin_action(slot, &act);
         self.upper.machines[usize::from(slot)].begin(&act, number);
@@ -196,19 +193,11 @@ impl World {
                     {
                         self.wants_promotion(slot, &act.key, ended);
                     }
-                    self.tell_failover(slot, Job::Ended { id: act.id, ended });
+                    self.end_action(slot, act.id, ended);
                 }
             }
-            Happening::Switched { slot, session, order, act, target, fate, .. } => {
-                let answer = self.switched(target, act, fate);
-                self.moment(slot);
-                self.note(|| format!("the device of {slot}: {act:?} {target}: {answer:?}, it {fate:?}"));
-                if self.is_present(slot, session) {
-                    let answer =
-                        if self.daemon(slot).cancelled.remove(&order) { Answer::Failed } else { answer };
-                    self.tell_failover(slot, Job::Device { id: order, answer });
-                }
-            }
+            Happening::Login(call) => self.log_in(call),
+            Happening::Switched(call) => self.end_device_call(call),
             _ => {}
         }
     }
@@ -235,8 +224,11 @@ impl World {
         let node = &self.nodes[usize::from(slot)];
         let machine = &self.upper.machines[usize::from(slot)];
         // A stop ends it, too.
-        let Some(key) =
-            machine.agents.monitors.get(&id).filter(|_| node.daemon.controller.actions().contains_key(&id))
+        let Some(key) = machine
+            .agents
+            .monitors
+            .get(&id)
+            .filter(|_| node.daemon.failover.controller().actions().contains_key(&id))
         else {
             return;
         };
@@ -248,7 +240,7 @@ impl World {
         let node = &self.nodes[usize::from(slot)];
         let (session, wait_ns) = (node.session, self.dice.within(150, 250) * MS);
         self.after(wait_ns, Event::Above(Happening::Looks { slot, session, id }));
-        self.tell_failover(slot, Job::Ended { id, ended });
+        self.end_action(slot, id, ended);
     }
 
     /// Agents say how much they want to be promoted whenever they look.
@@ -257,12 +249,13 @@ impl World {
             let is_changing = self.upper.story.has_changing_scores && self.calm.is_none();
             let score = if is_changing { 5 + self.now_ns / MS % 3 * u64::from(slot) } else { 10 };
             let (name, value) = (format!("master-{}", key.resource), Some(score.to_string()));
-            self.tell_failover(slot, Job::Input(Input::Attribute { name, value }));
+            let attribute = Attribute { scope: Scope::Passing, node: format!("n{slot}"), name, value };
+            self.tell_failover(slot, NodeInput::Agent(Report::Attributes(vec![attribute])));
         }
     }
 
     /// What a daemon before this one has left running is looked at, or ended.
-    pub(crate) fn look_at_left(&mut self, slot: u8, key: Key, is_over: bool) {
+    pub(crate) fn look_at_left(&mut self, slot: u8, key: Key, is_over: bool) -> Ended {
         let machine = &mut self.upper.machines[usize::from(slot)];
         if is_over {
             machine.end(&key);
@@ -274,10 +267,7 @@ impl World {
             self.note_failure(slot, Some(&key.resource), Action::Monitor);
         }
         self.count_doubles();
-        self.tell_failover(
-            slot,
-            Job::Input(Input::Changed { key, ended, reason: "it was left running".to_owned() }),
-        );
+        ended
     }
 
     /// Reports what a daemon before this one has left running. Returns the addresses that go on.
@@ -304,11 +294,12 @@ impl World {
             report: Some(node.disk.absent.clone()),
             off: 0,
         };
-        let head = machine.record.history.head().filter(|_| !node.daemon.controller.is_witness());
+        let read = read_as(&self.upper.story, slot, self.calm.is_some());
         let stored =
-            head.and_then(|it| Some(LoadedConfiguration::whole(version_of(it), self.upper.story.read(it)?)));
+            node.daemon.failover.load_newest(StoredHistory { history: &machine.record.history, read: &read });
         node.daemon
-            .controller
+            .failover
+            .controller_mut()
             .restore(Inheritance { absent, stored, resources, addresses, history, saved }, now_ns)
     }
 
@@ -350,49 +341,6 @@ impl World {
         self.wrong.extend(needless::reset(self, slot));
         let lasts_ns = self.dice.within(100, 1000) * MS;
         self.befall(lasts_ns, Fault::Crash(slot));
-    }
-
-    /// A fence device is to do something.
-    pub(crate) fn switch(&mut self, slot: u8, order: &DeviceOrder) {
-        let (order, act, target) = (order.id, order.action, order.target);
-        self.observe();
-        self.wrong.extend(undisturbed::by_fencing(self, target));
-        self.wrong.extend((act == DeviceAction::Off).then(|| needless::fencing(self, target)).flatten());
-        let fate = self.fate(self.upper.story.devices);
-        self.facts.failures.devices += u32::from(fate != Fate::Well);
-        let wait_ns = if fate == Fate::Hangs { 2000 * MS } else { self.dice.within(5, 300) * MS };
-        let (boot, session) =
-            (self.upper.machines[usize::from(slot)].boot, self.nodes[usize::from(slot)].session);
-        self.busy_for(wait_ns);
-        let happening = Happening::Switched { slot, boot, session, order, act, target, fate };
-        self.after(wait_ns, Event::Above(happening));
-    }
-
-    fn has_wrong_outlet(&self) -> bool {
-        self.upper.story.has_wrong_outlet && self.is_stormy()
-    }
-
-    fn switched(&mut self, target: u8, act: DeviceAction, fate: Fate) -> Answer {
-        // One that took too long may have done its work.
-        let is_done = fate == Fate::Well || fate == Fate::Hangs && self.dice.permille(500);
-        match act {
-            DeviceAction::Status if self.has_wrong_outlet() => return Answer::IsOff,
-            DeviceAction::Off if self.has_wrong_outlet() => self.facts.failures.devices += 1,
-            DeviceAction::Status if fate != Fate::Well => return Answer::Failed,
-            DeviceAction::Status if self.nodes[usize::from(target)].is_up => return Answer::IsOn,
-            DeviceAction::Status => return Answer::IsOff,
-            _ if self.upper.story.keeps_power_off && !self.nodes[usize::from(target)].is_up => {}
-            DeviceAction::Off if is_done => self.befall(OFF_NS, Fault::Crash(target)),
-            DeviceAction::On | DeviceAction::OnAgain if is_done => {
-                let is_off = |fault: &&usize| self.plan.faults[**fault].2 == Fault::Crash(target);
-                if let Some(fault) = self.in_force.iter().find(is_off).copied() {
-                    let wait_ns = self.dice.within(100, 600) * MS;
-                    self.after(wait_ns, Event::End { fault });
-                }
-            }
-            _ => {}
-        }
-        if matches!(fate, Fate::Well | Fate::Lies) { Answer::Done } else { Answer::Failed }
     }
 
     /// Something that follows from others, and that nobody has planned. What was wrong with that node alone is over with it.

@@ -5,15 +5,17 @@
 mod addresses;
 pub(crate) mod administrator;
 mod agents;
-mod controller;
+pub(crate) mod controller;
 mod deeds;
 mod digest;
 mod facts;
 mod faults;
+pub(crate) mod fence_devices;
 mod group_log;
 mod groups;
 mod hands;
 mod host;
+mod jobs;
 mod machine;
 pub(crate) mod node;
 pub(crate) mod plan;

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use ringbeat_adapters::node::FailoverNode;
+use ringbeat_agents::Order;
 use ringbeat_common::lease::{self, PROMISE_QUARTERS};
 use ringbeat_common::maps::latch;
 use ringbeat_common::view::View;
+use ringbeat_control::NodeBuild;
 use ringbeat_core::detector::{self, Damping};
 use ringbeat_core::failover::{Act, Key, Peer, StoredReport, Version};
 use ringbeat_core::handshake;
@@ -16,7 +19,7 @@ use ringbeat_core::membership::{
     self, Membership, NodeConfig, RecoveryMark, ResourceConfig, Timing, ViewTerms,
 };
 use ringbeat_core::node::admin::{DaemonRestart, KeyChange};
-use ringbeat_core::node::controller::{self, Check, Controller, Roster};
+use ringbeat_core::node::controller::{self, Roster};
 use ringbeat_core::node::floating::{self, FloatingIps};
 use ringbeat_core::node::messages::ToReplication;
 use ringbeat_core::node::replication::Replication;
@@ -86,7 +89,7 @@ pub(crate) struct Daemon {
     pub(crate) supervisor: Supervisor,
     pub(crate) floating: FloatingIps,
     pub(crate) replication: Replication,
-    pub(crate) controller: Controller,
+    pub(crate) failover: FailoverNode,
     pub(crate) key_change: KeyChange,
     pub(crate) restart: DaemonRestart,
     /// It has found a cluster stop on its disk.
@@ -109,15 +112,16 @@ pub(crate) struct Daemon {
     pub(crate) edges: Vec<u8>,
     /// The actions on addresses that are on their way to the main loop.
     pub(crate) address_acts: BTreeMap<u64, Act>,
-    /// The last configuration that the controller was given, and one that was parsed before its commit.
-    pub(crate) configured: Option<state::Entry>,
+    /// A configuration that was parsed before its commit.
     pub(crate) read_ahead: Option<(state::Place, Arc<Desired>)>,
     /// The number of the controller's proposal, and the version that it was made from.
     pub(crate) proposal: Option<(u64, Version)>,
     /// How many messages the controller has taken in each view.
     pub(crate) delivered: BTreeMap<View, u64>,
-    pub(crate) checks: BTreeMap<u64, Check>,
-    pub(crate) cancelled: BTreeSet<u64>,
+    /// The names of the running tracks.
+    pub(crate) tracks: BTreeMap<u64, String>,
+    /// The jobs that its agents run.
+    pub(crate) agent_jobs: BTreeMap<u64, Order>,
     /// The resources whose last start was refused.
     pub(crate) refused: BTreeSet<Key>,
     /// When it has probed each resource, in true time.
@@ -380,7 +384,7 @@ impl World {
             witness_entries_max: is_witness.then_some(story.witness_entries_max),
             has_sysrq: false,
         };
-        let controller = Controller::new(controller, self.mutation);
+        let failover = FailoverNode::new(controller, NodeBuild::new("0.0.0", "simulated"), self.mutation);
         let has_table = matches!(found, Found::Pins | Found::Handover);
         let earlier = EarlierLeases { has_table, is_clean: found == Found::Clean, longest_ns: deadline_ns };
         let mut config = supervisor_config(&self.plan, slot, kernel.node.incarnation, &disk.record);
@@ -415,7 +419,7 @@ impl World {
         let daemon = Daemon {
             supervisor: Supervisor::new(config, startup, &mut kernel, self.mutation, now_ns),
             replication,
-            controller,
+            failover,
             key_change: KeyChange::default(),
             restart: DaemonRestart::default(),
             has_started_into_stop: false,
@@ -435,12 +439,11 @@ impl World {
             alarms_ns: [u64::MAX; 4],
             edges: vec![0; usize::from(self.plan.nodes)],
             address_acts: BTreeMap::new(),
-            configured: None,
             read_ahead: None,
             proposal: None,
             delivered: BTreeMap::new(),
-            checks: BTreeMap::new(),
-            cancelled: BTreeSet::new(),
+            tracks: BTreeMap::new(),
+            agent_jobs: BTreeMap::new(),
             refused: BTreeSet::new(),
             probed_ns: BTreeMap::new(),
             started_ns: self.now_ns,

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use ringbeat_adapters::node::NodeInput;
 use ringbeat_core::node::controller::{ClaimResult, ClaimRun};
 use ringbeat_core::policy::desired::Action;
 
-use super::controller::Job;
 use super::plan::MS;
 use super::resources::Happening;
 use super::{BEGIN_NS, Event, World};
@@ -79,7 +79,7 @@ impl World {
 
     pub(crate) fn call_provider(&mut self, slot: u8, &ClaimRun { id, address, begin_by_ns, .. }: &ClaimRun) {
         if begin_by_ns.is_some_and(|by_ns| self.local_ns(slot) > by_ns) {
-            return self.tell_failover(slot, Job::Claimed(id, ClaimResult::Expired));
+            return self.tell_failover(slot, NodeInput::Claimed { id, result: ClaimResult::Expired });
         }
         self.note_holders();
         let (is_claim, provider) = (begin_by_ns.is_some(), &mut self.upper.provider);
@@ -142,7 +142,7 @@ impl World {
             self.note_failure(slot, None, Action::Start);
         }
         if self.is_present(slot, session) {
-            self.tell_failover(slot, Job::Claimed(id, ClaimResult::Exited(status)));
+            self.tell_failover(slot, NodeInput::Claimed { id, result: ClaimResult::Exited(status) });
         }
     }
 

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::failover::{Act, Ended};
+use ringbeat_adapters::node::NodeInput;
+use ringbeat_core::failover::Act;
 use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::node::admin::HostAction;
-use ringbeat_core::node::controller::{ControllerInput, DeviceAction};
 
 use super::administrator::Administrator;
-use super::controller::Job;
+use super::fence_devices::{DeviceCall, PowerSwitch};
 use super::hands::Fate;
 use super::machine::Machine;
 use super::plan::{MS, Plan};
@@ -27,8 +27,8 @@ pub(crate) enum Happening {
     First,
     Deed(usize),
     HostStep(HostAction, u8),
-    /// The reload of a resource ends.
-    Reloaded {
+    /// A job of the agents' thread has a result, other than an action or a fence agent.
+    JobEnds {
         slot: u8,
         session: u32,
         id: u64,
@@ -68,22 +68,16 @@ pub(crate) enum Happening {
         session: u32,
         id: u64,
     },
-    /// A ping check or a track runs.
+    /// A track runs.
     Checks {
         slot: u8,
         session: u32,
         id: u64,
     },
+    /// A fence agent connects to its device.
+    Login(DeviceCall),
     /// A fence device has done something, or has not.
-    Switched {
-        slot: u8,
-        boot: u32,
-        session: u32,
-        order: u64,
-        act: DeviceAction,
-        target: u8,
-        fate: Fate,
-    },
+    Switched(DeviceCall),
     /// The hardware looks whether it was fed.
     Watchdog {
         slot: u8,
@@ -149,6 +143,7 @@ pub(crate) struct Upper {
     pub(crate) statuses: Statuses,
     pub(crate) scripts: Vec<ScriptRun>,
     pub(crate) provider: Provider,
+    pub(crate) switch: PowerSwitch,
     pub(crate) admin: Administrator,
     pub(crate) met: Met,
 }
@@ -171,6 +166,7 @@ impl Upper {
             statuses: Statuses::new(),
             scripts: Vec::new(),
             provider: Provider::default(),
+            switch: PowerSwitch::default(),
             admin: Administrator::default(),
             met: Met::default(),
             story,
@@ -210,19 +206,13 @@ impl World {
             Happening::First => return self.first_of_all(),
             Happening::Deed(number) => return self.deed(*number),
             Happening::HostStep(action, slot) => return self.host_step(*action, *slot),
-            Happening::Reloaded { slot, session, id } => {
-                if self.is_present(*slot, *session) {
-                    let ended =
-                        ControllerInput::ReloadEnded { id: *id, ended: Ended::Well, reason: String::new() };
-                    self.tell_failover(*slot, Job::Control(Box::new(ended)));
-                }
-                return;
-            }
             Happening::Plugged(slot) => return self.set_carrier(*slot, true),
             Happening::Provider(call) => return self.answer_call(*call),
             Happening::Apply { version } => return self.apply(*version),
             Happening::GivenUp { slot, session, number } => return self.give_up(*slot, *session, *number),
-            Happening::Acted { slot, boot, .. } | Happening::Switched { slot, boot, .. } => {
+            Happening::Acted { slot, boot, .. }
+            | Happening::Login(DeviceCall { slot, boot, .. })
+            | Happening::Switched(DeviceCall { slot, boot, .. }) => {
                 if self.upper.machines[usize::from(*slot)].boot != *boot {
                     return;
                 }
@@ -235,19 +225,28 @@ impl World {
             Happening::Notified { slot, session, resource } => {
                 if self.is_present(*slot, *session) {
                     promises::notified::note_end(self, *slot, resource);
-                    self.tell_failover(*slot, Job::ScriptEnded(resource.clone()));
+                    self.tell_failover(
+                        *slot,
+                        NodeInput::ScriptEnded {
+                            resource: resource.clone(),
+                            script: String::new(),
+                            result: Ok(()),
+                        },
+                    );
                 }
                 return;
             }
             Happening::Watchdog { slot, boot } => return self.bites(*slot, *boot),
-            Happening::Looks { slot, session, id } | Happening::Checks { slot, session, id } => {
-                (*slot, *session, *id)
-            }
+            Happening::Looks { slot, session, id }
+            | Happening::Checks { slot, session, id }
+            | Happening::JobEnds { slot, session, id } => (*slot, *session, *id),
         };
         if self.is_present(slot, session) && self.stands_still(slot) {
             self.parked.push((self.now_ns, Event::Above(event)));
         } else if self.is_present(slot, session) && matches!(event, Happening::Checks { .. }) {
-            self.run_check(slot, id);
+            self.run_track(slot, id);
+        } else if self.is_present(slot, session) && matches!(event, Happening::JobEnds { .. }) {
+            self.run_job(slot, id);
         } else if self.is_present(slot, session) {
             self.monitor(slot, id);
         }

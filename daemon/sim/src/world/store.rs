@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use ringbeat_adapters::node::NodeInput;
 use ringbeat_common::view::View;
+use ringbeat_core::failover::Version;
 use ringbeat_core::membership;
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::node::controller::{ControllerInput, Proposal};
 use ringbeat_core::node::messages::ToController;
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::state::{Change, Entry, OWN_AUTHOR, Origin, Outcome, Place, Record, Standing};
+use ringbeat_core::policy::desired::Notes;
+use ringbeat_core::state::{Change, Entry, Origin, Outcome, Place, Record, Standing};
 
 use super::controller::Job;
 use super::plan::{Fault, MS};
 use super::resources::Happening;
-use super::story::NUMBER_BYTES;
 use super::{Event, World};
 use crate::adversaries::state::log::{Answer, Commit};
 use crate::exemptions::Exemption;
@@ -136,15 +137,14 @@ impl World {
         }
         let session = node.session;
         let last = node.replica().committed();
-        let (from, notes) = last.map_or((Place::NONE, &[][..]), |it| {
-            (it.version, it.change.value.get(NUMBER_BYTES..).unwrap_or_default())
-        });
+        let from: Place = last.map_or(Place::NONE, |last| last.version);
+        let text = last.map(|last| last.change.text()).unwrap_or_default();
         let change = Change {
             from,
             author: "somebody".to_owned(),
             time_ms: self.now_ns / MS,
             reason: String::new(),
-            value: [&(version as u32).to_le_bytes(), notes].concat().into(),
+            value: Notes::join(&version.to_string(), Notes::split(&text).1).into(),
         };
         let now_ns = self.local_ns(slot);
         let Ok(number) = self.daemon(slot).replication.propose(&change, now_ns) else {
@@ -156,29 +156,18 @@ impl World {
         self.ring_round(slot, None);
     }
 
-    pub(crate) fn propose_notes(&mut self, slot: u8, proposal: &Proposal) {
-        let (now_ns, time_ms) = (self.local_ns(slot), self.now_ns / MS);
+    pub(crate) fn propose_notes(&mut self, slot: u8, from: Version, change: &Change) {
+        let now_ns: u64 = self.local_ns(slot);
         let daemon = self.daemon(slot);
-        let last = daemon.configured.as_ref().expect("the proposal was made from it");
-        let notes = toml::to_string(&proposal.notes).expect("notes");
-        let value = [&last.change.value[..NUMBER_BYTES], notes.as_bytes()].concat().into();
-        let change = Change {
-            from: last.version,
-            author: proposal.author.clone().unwrap_or_else(|| OWN_AUTHOR.to_owned()),
-            time_ms,
-            reason: proposal.reason.clone(),
-            value,
-        };
-        match daemon.replication.propose(&change, now_ns) {
+        match daemon.replication.propose(change, now_ns) {
             Ok(number) => {
-                daemon.proposal = Some((number, proposal.from));
+                daemon.proposal = Some((number, from));
                 let origin = Origin { slot, life: daemon.proposer, number };
                 self.upper.log.bases.insert(origin, change.from);
             }
-            Err(error) => daemon.controller.handle(
-                ControllerInput::ProposalEnded { from: proposal.from, result: Err(error.to_string()) },
-                now_ns,
-            ),
+            Err(error) => daemon
+                .failover
+                .handle(NodeInput::ProposalEnded { from, result: Err(error.to_string()) }, now_ns),
         }
         self.wake(slot, super::Thread::Ring);
     }
@@ -201,7 +190,7 @@ impl World {
         self.upper.log.answers.push(Answer { origin, outcome, is_durable });
         self.moment(slot);
         if let Some((_, from)) = self.daemon(slot).proposal.take_if(|it| it.0 == number) {
-            self.tell_failover(slot, Job::Answered(from));
+            self.tell_failover(slot, NodeInput::ProposalEnded { from, result: Ok(()) });
         }
         let Some(wanted) = self.upper.asked.remove(&(slot, session, number)) else { return };
         self.note(|| format!("{slot} says of the desired state {wanted}: {outcome:?}"));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ringbeat_core::node::supervisor::WatchdogConfig;
 use ringbeat_core::policy::desired::{
-    Action, Desired, Fence, FenceDevice, Kind, Location, Node, OnFail, Operation, Role,
+    Action, Desired, Fence, FenceDevice, Kind, Location, Node, Notes, OnFail, Operation, Role,
 };
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::state::Entry;
@@ -22,9 +22,6 @@ use crate::world::wanted::{add_addresses, desired, make_promotable};
 
 /// Desired states of a history, one after the other, at the most.
 const VERSIONS_MAX: u64 = 5;
-
-/// A committed value is the number of a configuration, and then its notes.
-pub(crate) const NUMBER_BYTES: usize = 4;
 
 /// What somebody does, and what becomes of something by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,6 +160,10 @@ pub(crate) struct Story {
     pub(crate) has_wrong_outlet: bool,
     /// A node that is fenced does not come back.
     pub(crate) keeps_power_off: bool,
+    /// The fence devices are one switch that allows one session at a time, each of this length.
+    pub(crate) session_ns: Option<u64>,
+    /// Until this time, the power-on after a fencing fails.
+    pub(crate) refuses_power_on_ns: u64,
     /// Heartbeats use the cable of the service interface.
     pub(crate) has_one_cable: bool,
     pub(crate) provider: Option<super::provider::ProviderKind>,
@@ -291,14 +292,18 @@ impl Story {
 
     /// The desired state that a committed value stands for.
     pub(crate) fn value(&self, bytes: &[u8]) -> Option<&Arc<Desired>> {
-        self.desired.get(u32::from_le_bytes(*bytes.first_chunk()?) as usize)
+        // The text of a configuration is its number.
+        let digits: usize = bytes.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        self.desired.get(str::from_utf8(&bytes[..digits]).ok()?.parse::<usize>().ok()?)
     }
 
     /// The same with its notes.
     pub(crate) fn read(&self, entry: &Entry) -> Option<Arc<Desired>> {
-        let (desired, notes) = (self.value(&entry.change.value)?, &entry.change.value[NUMBER_BYTES..]);
+        let desired = self.value(&entry.change.value)?;
+        let text = entry.change.text();
+        let (_, notes) = Notes::split(&text);
         let with_notes =
-            || Desired { notes: toml::from_slice(notes).expect("notes"), ..Desired::clone(desired) };
+            || Desired { notes: toml::from_str(notes).expect("notes"), ..Desired::clone(desired) };
         Some(if notes.is_empty() { Arc::clone(desired) } else { Arc::new(with_notes()) })
     }
 

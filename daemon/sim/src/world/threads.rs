@@ -54,8 +54,8 @@ impl World {
         self.wake(slot, Thread::Ring);
     }
 
-    pub(crate) fn tell_failover(&mut self, slot: u8, job: Job) {
-        self.daemon(slot).jobs.push_back(job);
+    pub(crate) fn tell_failover(&mut self, slot: u8, job: impl Into<Job>) {
+        self.daemon(slot).jobs.push_back(job.into());
         self.wake(slot, Thread::Failover);
     }
 
@@ -193,7 +193,7 @@ impl World {
                 }
             }
             Output::Exit { is_graceful: true } => {
-                self.upper.machines[usize::from(slot)].saved = self.daemon(slot).controller.save();
+                self.upper.machines[usize::from(slot)].saved = self.daemon(slot).failover.controller().save();
                 self.exits(slot, latch::HANDED_OVER);
             }
             Output::Exit { is_graceful: false } => {
@@ -340,12 +340,14 @@ impl World {
         queued.into_iter().for_each(|(to, bytes)| self.send_ring(slot, to, &bytes));
     }
 
-    /// The ring's invariants are checked on numbered messages that travel as health reports, which the controller never sees.
+    /// The ring's invariants are checked on numbered messages that travel as health reports. The failover thread gets only the real ones.
     fn delivered(&mut self, slot: u8, message: ToController) {
         let log = self.daemon(slot).log;
         match &message {
             ToController::Deliver { from, bytes } => {
-                if let Some(report) = health_report(bytes) {
+                if let Some(report) = health_report(bytes)
+                    && !report.starts_with(b"{\"failures\"")
+                {
                     let body = Body::from_bytes(bytes.slice_ref(report))
                         .filter(|(body, rest)| rest.iter().all(|byte| *byte == body.counter as u8))
                         .map(|(body, _)| body);

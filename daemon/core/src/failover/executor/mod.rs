@@ -172,6 +172,10 @@ impl Executor {
         self.own.is_frozen = context.is_frozen() || context.is_unconfirmed();
     }
 
+    pub(super) const fn reserve_id(&mut self) -> u64 {
+        self.own.reserve_id()
+    }
+
     /// The id and the meta attributes for an action that is no step of a plan.
     pub(super) fn reserve_action(&mut self, key: &Key) -> (u64, BTreeMap<String, String>) {
         self.own.reserve_action(key)

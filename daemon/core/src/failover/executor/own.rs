@@ -223,6 +223,11 @@ impl Own {
         news
     }
 
+    pub(super) const fn reserve_id(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
     pub(super) fn reserve_action(&mut self, key: &Key) -> (u64, BTreeMap<String, String>) {
         self.last += 1;
         (self.last, self.metas.get(key).cloned().unwrap_or_default())

@@ -5,9 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::policy::desired::{Desired, Reach, Track};
 use crate::policy::signal::SignalKind;
 
-/// The ids of checks begin here, far above those of actions.
-const FIRST_CHECK: u64 = 1 << 60;
-
 /// A check that is repeated until it is stopped.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Check {
@@ -149,7 +146,7 @@ impl Checks {
         value: Option<&String>,
         steps: &mut Vec<CheckStep>,
     ) -> Running {
-        let id = FIRST_CHECK + self.count;
+        let id = self.count;
         self.count += 1;
         steps.push(CheckStep::Start(id, check.clone()));
         let mut running = Running { id, check, value: None, streak: 0, counts: VecDeque::new() };
@@ -216,6 +213,7 @@ impl Checks {
 mod tests {
     use super::*;
 
+    const FIRST_CHECK: u64 = 0;
     const MS: u64 = 1_000_000;
 
     fn ping(name: &str, attempts: u32) -> Check {

@@ -19,11 +19,22 @@ pub enum DeviceAction {
     OnAgain,
 }
 
+/// What a run of a fence agent is for, and its number among those.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DeviceJob {
+    /// A fencing, or the power-on after it.
+    Fencing(u64),
+    /// An administrator's request to power a node on.
+    PowerOn(u64),
+    /// This node's access to its storage.
+    Unfencing(u64),
+}
+
 /// One run of a fence agent.
 #[derive(Clone, Debug)]
 pub struct DeviceOrder {
     /// The answer carries it.
-    pub id: u64,
+    pub id: DeviceJob,
     /// The device's name.
     pub device: String,
     /// The first device that is the same switch. Their agents run one at a time, because many switches allow one session.
@@ -42,7 +53,7 @@ pub struct DeviceOrder {
 
 impl DeviceOrder {
     pub(super) fn new(
-        id: u64,
+        id: DeviceJob,
         action: DeviceAction,
         desired: &Desired,
         device: &str,
@@ -53,13 +64,7 @@ impl DeviceOrder {
         Some(Self {
             id,
             device: device.name.clone(),
-            queue: desired
-                .fence_devices
-                .iter()
-                .find(|it| is_same_switch(it, device))
-                .unwrap_or(device)
-                .name
-                .clone(),
+            queue: switch_of(desired, device).to_owned(),
             agent: device.agent.clone(),
             action,
             target: target.0,
@@ -67,6 +72,11 @@ impl DeviceOrder {
             timeout_ms,
         })
     }
+}
+
+/// The name of the first device that is the same switch.
+pub fn switch_of<'a>(desired: &'a Desired, device: &'a FenceDevice) -> &'a str {
+    &desired.fence_devices.iter().find(|other| is_same_switch(other, device)).unwrap_or(device).name
 }
 
 /// They have parameters, and differ only in their outlets.

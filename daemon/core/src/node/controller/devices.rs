@@ -5,16 +5,11 @@ use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
-use super::device_order::{DeviceAction, DeviceOrder};
+use super::device_order::{DeviceAction, DeviceJob, DeviceOrder};
 use super::power_off::PowerOffCheck;
 use super::power_on::PowerOnRetries;
 use crate::fencing::{Act, Answer, Fate, Fencer, Step};
 use crate::policy::desired::{Desired, FenceDevice};
-
-/// Orders for devices have ids from here on. Those of resources are below.
-pub const FIRST_DEVICE_ORDER: u64 = 1 << 62;
-/// The same for an administrator's requests to power a node on.
-const FIRST_POWER_ON: u64 = 1 << 63;
 
 const CONFIRMED: &str = "confirmed by an administrator";
 const UNCONFIGURED: &str = "the node is no longer configured";
@@ -51,7 +46,7 @@ pub struct DeviceReport {
 #[derive(Debug)]
 pub(super) enum DeviceStep {
     Run(DeviceOrder),
-    Cancel(u64),
+    Cancel(DeviceJob),
     /// `began` is the view in which it began: a node that was in a later one has come back.
     Ended {
         slot: u8,
@@ -69,7 +64,9 @@ pub struct FenceDevices {
     /// The last power-on of each node.
     powered_on: BTreeMap<u8, DeviceReport>,
     /// The running orders.
-    orders: BTreeMap<u64, DeviceOrder>,
+    orders: BTreeMap<DeviceJob, DeviceOrder>,
+    /// The runs for [`DeviceJob::PowerOn`] so far.
+    power_on_count: u64,
     /// The last error for each target.
     faults: BTreeMap<u8, String>,
     /// By agent.
@@ -85,11 +82,12 @@ pub struct FenceDevices {
 impl FenceDevices {
     pub(super) fn new(names: BTreeMap<u8, String>) -> Self {
         Self {
-            fencer: Fencer::new(names.clone(), FIRST_DEVICE_ORDER),
+            fencer: Fencer::new(names.clone(), 0),
             names,
             pending: BTreeMap::new(),
             powered_on: BTreeMap::new(),
             orders: BTreeMap::new(),
+            power_on_count: 0,
             faults: BTreeMap::new(),
             methods: BTreeMap::new(),
             power_off: PowerOffCheck::default(),
@@ -144,10 +142,12 @@ impl FenceDevices {
     pub(super) fn power_on(&mut self, slot: u8, mut report: DeviceReport) -> Vec<DeviceOrder> {
         let levels = self.fencer.desired().fence_levels(&report.node);
         let devices = levels.iter().flatten().filter(|device| !self.unfences(&device.name));
-        let first = self.orders.last_key_value().map_or(0, |(id, _)| id + 1).max(FIRST_POWER_ON);
-        let orders =
-            (first..).zip(devices).filter_map(|(id, it)| self.order(id, &it.name, DeviceAction::On, slot));
-        let orders: Vec<DeviceOrder> = orders.collect();
+        let ids = (self.power_on_count..).map(DeviceJob::PowerOn);
+        let orders: Vec<DeviceOrder> = ids
+            .zip(devices)
+            .filter_map(|(id, device)| self.order(id, &device.name, DeviceAction::On, slot))
+            .collect();
+        self.power_on_count += levels.iter().flatten().count() as u64;
         if orders.is_empty() {
             report.is_done = Some(false);
             report.text = if levels.is_empty() {
@@ -161,7 +161,14 @@ impl FenceDevices {
         orders
     }
 
-    pub(super) fn answered(&mut self, id: u64, answer: Answer, reason: &str, now_ns: u64, time_ms: u64) {
+    pub(super) fn answered(
+        &mut self,
+        id: DeviceJob,
+        answer: Answer,
+        reason: &str,
+        now_ns: u64,
+        time_ms: u64,
+    ) {
         let Some(DeviceOrder { device, action, target, .. }) = self.orders.remove(&id) else { return };
         let why = if answer == Answer::IsOn { "the node is still powered on" } else { reason };
         let error = matches!(answer, Answer::Failed | Answer::IsOn).then(|| format!("{device}: {why}"));
@@ -181,7 +188,9 @@ impl FenceDevices {
                 self.faults.insert(target, text);
             }
         }
-        self.pass_on(id, answer, now_ns);
+        if let DeviceJob::Fencing(number) = id {
+            self.pass_on(number, answer, now_ns);
+        }
     }
 
     fn pass_on(&mut self, id: u64, answer: Answer, now_ns: u64) {
@@ -200,7 +209,7 @@ impl FenceDevices {
     fn powered(&mut self, slot: u8, error: Option<String>) {
         let Some(report) = self.powered_on.get_mut(&slot) else { return };
         report.text = error.unwrap_or_else(|| report.text.clone());
-        if self.orders.range(FIRST_POWER_ON..).all(|(_, order)| order.target != slot) {
+        if !self.orders.values().any(|order| order.action == DeviceAction::On && order.target == slot) {
             report.is_done = Some(report.text.is_empty());
             let outcome = if report.text.is_empty() { "done" } else { "failed" };
             tracing::info!(
@@ -227,7 +236,7 @@ impl FenceDevices {
             }
             let (id, device, act, target) = match self.fencer.poll(now_ns)? {
                 Step::Order { order, device, act, target } => (order, device, act, target),
-                Step::CallOff { order } => return Some(DeviceStep::Cancel(order)),
+                Step::CallOff { order } => return Some(DeviceStep::Cancel(DeviceJob::Fencing(order))),
                 Step::Ended { slot, began, is_dead } => {
                     return Some(DeviceStep::Ended {
                         slot,
@@ -238,7 +247,7 @@ impl FenceDevices {
                 }
             };
             let order = self.action(&device, act, target).and_then(|action| {
-                self.order(id, &device, action, target).ok_or_else(|| {
+                self.order(DeviceJob::Fencing(id), &device, action, target).ok_or_else(|| {
                     self.faults.insert(target, UNCONFIGURED.to_owned());
                     Answer::Failed
                 })
@@ -250,7 +259,7 @@ impl FenceDevices {
                     {
                         self.retries.begin(&order);
                     }
-                    self.orders.insert(id, order.clone());
+                    self.orders.insert(order.id, order.clone());
                     return Some(DeviceStep::Run(order));
                 }
                 Err(answer) => self.pass_on(id, answer, now_ns),
@@ -306,7 +315,7 @@ impl FenceDevices {
     }
 
     /// None if the node has left the configuration meanwhile.
-    fn order(&self, id: u64, device: &str, action: DeviceAction, target: u8) -> Option<DeviceOrder> {
+    fn order(&self, id: DeviceJob, device: &str, action: DeviceAction, target: u8) -> Option<DeviceOrder> {
         let desired: &Arc<Desired> = self.fencer.desired();
         DeviceOrder::new(id, action, desired, device, (target, self.names.get(&target)?))
     }
@@ -323,7 +332,8 @@ impl FenceDevices {
 
     /// Whether an agent is running for a fencing.
     pub(super) fn is_asking(&self) -> bool {
-        self.orders.range(..FIRST_POWER_ON).next().is_some() || self.power_off.next_timeout().is_some()
+        self.orders.keys().any(|id| matches!(id, DeviceJob::Fencing(_)))
+            || self.power_off.next_timeout().is_some()
     }
 
     /// The fencings that have not ended.

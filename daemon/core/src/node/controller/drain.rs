@@ -37,7 +37,11 @@ impl Drain {
         }
         loop {
             match outputs.pop_front()? {
-                output @ (Output::Run { .. } | Output::Device(_) | Output::Cancel(_)) => {
+                output @ (Output::Run { .. }
+                | Output::Device(_)
+                | Output::Cancel(_)
+                | Output::CancelReload(_)
+                | Output::CancelDevice(_)) => {
                     self.held.push_back(output);
                 }
                 output => return Some(output),

@@ -1,7 +1,7 @@
 //! The controller's inputs, and the part that takes each.
 
 use super::{
-    ActionResult, AttributeScope, ClaimResult, Controller, FenceMethod, RunningAction, claims, place_of,
+    ActionResult, AttributeScope, ClaimResult, Controller, DeviceJob, FenceMethod, RunningAction, place_of,
 };
 use crate::failover::inspection::{Question, ResourceReload};
 use crate::failover::{Ended, Input, Version};
@@ -38,7 +38,7 @@ pub enum ControllerInput {
     /// The proposal that was made `from` this version has an answer, or could not be made.
     ProposalEnded { from: Version, result: Result<(), String> },
     /// A fence agent has ended.
-    DeviceAnswered { id: u64, answer: Answer, reason: String },
+    DeviceAnswered { id: DeviceJob, answer: Answer, reason: String },
     /// How a fence agent works, by its metadata.
     FenceMethod { agent: String, method: FenceMethod },
     /// The running notify script of this resource has ended.
@@ -102,10 +102,11 @@ impl Controller {
             }
             ControllerInput::ProposalEnded { from, result: Ok(()) } => self.ledger.answer(from, now_ns),
             ControllerInput::ProposalEnded { result: Err(why), .. } => self.ledger.give_up(&why),
+            ControllerInput::DeviceAnswered { id: DeviceJob::Unfencing(number), answer, reason } => {
+                self.unfencing.answered(number, answer, &reason, now_ns)
+            }
             ControllerInput::DeviceAnswered { id, answer, reason } => {
-                if !self.unfencing.answered(id, answer, &reason, now_ns) {
-                    self.devices.answered(id, answer, &reason, now_ns, self.wall_ms());
-                }
+                self.devices.answered(id, answer, &reason, now_ns, self.wall_ms())
             }
             ControllerInput::FenceMethod { agent, method } => self.devices.methods.extend([(agent, method)]),
             ControllerInput::ScriptEnded { resource, has_failed } => {
@@ -138,7 +139,7 @@ impl Controller {
             }
             ToController::Quorum(quorate) => self.give(Input::Quorum { quorate }),
             ToController::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
-            ToController::MayBegin { id, may, at_ns } if claims::IDS.contains(&id) => {
+            ToController::MayBegin { id, may, at_ns } if self.claims.has_call(id) => {
                 self.outputs.extend(self.claims.permit(id, may.then_some(at_ns + PERMISSION_NS), now_ns));
             }
             ToController::MayBegin { id, may, at_ns } if may || self.mutation == Mutation::ViewUnchecked => {

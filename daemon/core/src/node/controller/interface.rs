@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::checks::Check;
 use super::claims::{ClaimEvent, ClaimRun};
-use super::device_order::DeviceOrder;
+use super::device_order::{DeviceJob, DeviceOrder};
 use super::ledger::Proposal;
 use crate::failover::inspection::Question;
 use crate::failover::{Act, Ended, Key, Peer, StoredReport, Told};
@@ -61,8 +61,12 @@ pub enum Output {
     Reloaded { question: Question, results: ReloadResults },
     /// Runs a fence agent.
     Device(DeviceOrder),
-    /// Cancels the agent with this id.
+    /// Cancels the recurring monitor with this id.
     Cancel(u64),
+    /// Cancels a reload.
+    CancelReload(u64),
+    /// Cancels a fence agent.
+    CancelDevice(DeviceJob),
     /// An action has ended.
     Ended { act: Act, ended: Ended },
     /// Runs a notify script. The next one of its resource waits for [`ControllerInput::ScriptEnded`](super::ControllerInput::ScriptEnded).

@@ -48,9 +48,9 @@ use self::checks::Checks;
 pub use self::checks::{Check, CheckResult};
 use self::claims::ProviderClaims;
 pub use self::claims::{ClaimEvent, ClaimResult, ClaimRun};
-pub use self::device_order::{DeviceAction, DeviceOrder, parameters_for};
+pub use self::device_order::{DeviceAction, DeviceJob, DeviceOrder, parameters_for, switch_of};
 use self::devices::DeviceStep;
-pub use self::devices::{DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, FenceMethod};
+pub use self::devices::{DeviceReport, FenceDevices, FenceMethod};
 use self::drain::Drain;
 pub use self::inputs::ControllerInput;
 pub use self::interface::{Config, Output, Roster};
@@ -395,7 +395,7 @@ impl Controller {
 
     fn begin(&mut self, act: Act) {
         if matches!(act.task, Task::Stop | Task::Demote) {
-            self.outputs.extend(self.reloads.of(&act.key).map(Output::Cancel));
+            self.outputs.extend(self.reloads.of(&act.key).map(Output::CancelReload));
         }
         let (id, beginning) = (act.id, Beginning { view: act.view, is_leased: act.fence == Fence::Lease });
         // The supervisor checks a leased address in the same step in which it adds it.
@@ -503,7 +503,7 @@ impl Controller {
         {
             match step {
                 DeviceStep::Run(order) => self.outputs.push_back(Output::Device(order)),
-                DeviceStep::Cancel(id) => self.outputs.push_back(Output::Cancel(id)),
+                DeviceStep::Cancel(id) => self.outputs.push_back(Output::CancelDevice(id)),
                 DeviceStep::Ended { slot, began, is_dead, reason } => {
                     if is_dead {
                         self.unfencing.machine.fenced_peer();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::device_order::DeviceOrder;
+use super::device_order::{DeviceJob, DeviceOrder};
 
 /// The pause before each further attempt, in s.
 const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];
@@ -16,7 +16,7 @@ struct PowerOn {
 
 /// By the id of the order.
 #[derive(Default)]
-pub(super) struct PowerOnRetries(BTreeMap<u64, PowerOn>);
+pub(super) struct PowerOnRetries(BTreeMap<DeviceJob, PowerOn>);
 
 impl PowerOnRetries {
     pub(super) fn begin(&mut self, order: &DeviceOrder) {
@@ -24,7 +24,7 @@ impl PowerOnRetries {
     }
 
     /// Returns whether the order has succeeded after a failure.
-    pub(super) fn end(&mut self, id: u64, has_failed: bool, now_ns: u64) -> bool {
+    pub(super) fn end(&mut self, id: DeviceJob, has_failed: bool, now_ns: u64) -> bool {
         let Some(PowerOn { order, failures, .. }) = self.0.remove(&id) else { return false };
         if let Some(pause_s) = PAUSES_S.get(failures).filter(|_| has_failed) {
             self.0.insert(

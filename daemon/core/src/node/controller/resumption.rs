@@ -16,12 +16,6 @@ use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressSt
 use crate::policy::desired::{Fence, Kind, Resource};
 use crate::policy::plan::Task;
 
-/// The ids of these orders begin here, far above those of actions.
-const FIRST_ORDER: u64 = 1 << 62;
-
-/// The same for removals.
-const FIRST_REMOVAL: u64 = 1 << 63;
-
 /// An address that no other node would take over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UnmanagedAddress {
@@ -108,7 +102,7 @@ impl Controller {
             Input::Left { key: key.clone(), is_gated: is_leased, definition, is_unfinished: false },
             now_ns,
         );
-        let id = FIRST_ORDER + self.resumptions.0.len() as u64;
+        let id = self.machine.reserve_id();
         self.resumptions
             .0
             .insert(id, Resumption { key, resource, is_leased, is_ordered: false, looks: Vec::new() });
@@ -121,7 +115,8 @@ impl Controller {
         let left: Vec<_> =
             left.filter_map(|(key, it, _)| Some((key.clone(), place_of(&it).ok()?.0))).collect();
         let mut removals = BTreeMap::new();
-        for (id, (key, address)) in (FIRST_REMOVAL..).zip(left) {
+        for (key, address) in left {
+            let id: u64 = self.machine.reserve_id();
             removals.insert(id, key);
             self.order_addresses([AddressOrder {
                 id,
@@ -144,7 +139,9 @@ impl Controller {
 
     /// Takes the result of an address order, if it was one of this module's.
     pub(super) fn take_result(&mut self, id: u64, result: &Result<AddressState, AddressError>) -> bool {
-        if let Some(key) = self.removals.0.as_ref().and_then(|left| left.get(&id)).cloned() {
+        let removed: Option<Key> = self.removals.0.as_ref().and_then(|left| left.get(&id)).cloned();
+        let is_own: bool = removed.is_some() || self.resumptions.0.contains_key(&id);
+        if let Some(key) = removed {
             if *result == Ok(AddressState::Gone) {
                 self.abandon(key);
             } else {
@@ -152,7 +149,7 @@ impl Controller {
             }
         }
         self.end_resumption(id, result);
-        id >= FIRST_ORDER
+        is_own
     }
 
     fn abandon(&mut self, key: Key) {

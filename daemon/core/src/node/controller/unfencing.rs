@@ -8,15 +8,12 @@ use std::sync::Arc;
 use ringbeat_common::view::View;
 
 use super::actions::Actions;
-use super::device_order::{DeviceAction, DeviceOrder};
-use super::devices::FIRST_DEVICE_ORDER;
+use super::device_order::{DeviceAction, DeviceJob, DeviceOrder};
 use crate::failover::{Failover, Key};
 use crate::fencing::{Access, Act, Answer, NodeCondition, Unfencer};
 use crate::policy::desired::{Desired, Fence, FenceDevice};
 use crate::policy::plan::Task;
 
-/// Orders for unfencing have ids from here on.
-const FIRST_UNFENCE: u64 = FIRST_DEVICE_ORDER + (1 << 61);
 /// A start on a fenced node waits so long for the next stop of a stale resource, in ns.
 const STOPS_NS: u64 = 3_000_000_000;
 
@@ -101,18 +98,23 @@ impl Unfencing {
         let due = self.machine.poll(condition, !self.waiting.is_empty(), now_ns);
         let order = |(device, act): (String, Act)| {
             let action = if act == Act::On { DeviceAction::On } else { DeviceAction::Status };
-            let order =
-                DeviceOrder::new(FIRST_UNFENCE + self.count, action, self.desired.as_ref()?, &device, own)?;
+            let order = DeviceOrder::new(
+                DeviceJob::Unfencing(self.count),
+                action,
+                self.desired.as_ref()?,
+                &device,
+                own,
+            )?;
+            self.orders.insert(self.count, device);
             self.count += 1;
-            self.orders.insert(order.id, device);
             Some(order)
         };
         due.into_iter().filter_map(order).collect()
     }
 
-    /// Takes a device's answer. Returns whether its order was one for unfencing.
-    pub(super) fn answered(&mut self, id: u64, answer: Answer, reason: &str, now_ns: u64) -> bool {
-        let Some(device) = self.orders.remove(&id) else { return false };
+    /// Takes a device's answer.
+    pub(super) fn answered(&mut self, id: u64, answer: Answer, reason: &str, now_ns: u64) {
+        let Some(device) = self.orders.remove(&id) else { return };
         match answer {
             Answer::Done => tracing::info!(device, "this node is unfenced"),
             Answer::IsOff => tracing::warn!(device, "this node is fenced from its storage"),
@@ -122,7 +124,6 @@ impl Unfencing {
         self.has_lost_access |= answer == Answer::IsOff;
         reason.clone_into(&mut self.last_error);
         self.machine.answered(&device, answer, now_ns);
-        true
     }
 
     /// Whether the waiting starts may go on, or why not; none while that is open.

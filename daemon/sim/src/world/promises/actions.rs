@@ -11,8 +11,12 @@ use crate::world::plan::MS;
 
 /// A member of a group never starts while the one before it is still starting, or has failed to.
 pub(crate) fn out_of_turn(world: &World, slot: u8, act: &Act) -> Option<Broken> {
-    let desired =
-        world.nodes[usize::from(slot)].daemon.controller.desired().filter(|_| act.task == Task::Start)?;
+    let desired = world.nodes[usize::from(slot)]
+        .daemon
+        .failover
+        .controller()
+        .desired()
+        .filter(|_| act.task == Task::Start)?;
     let mut pairs = desired.groups.iter().flat_map(|group| group.members.windows(2));
     let first = &pairs.find(|pair| pair[1] == act.key.resource)?[0];
     let is_unmanaged =

@@ -18,7 +18,7 @@ pub(crate) type Statuses = BTreeMap<(View, u64, Version), (u8, Status)>;
 pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
     let (now_ns, is_old) = (world.local_ns(slot), world.upper.story.old_builds >> slot & 1 == 1);
     let daemon = &mut world.nodes[usize::from(slot)].daemon;
-    let controller = &daemon.controller;
+    let controller = daemon.failover.controller();
     let count = daemon.delivered.entry(controller.view()).or_default();
     *count += 1;
     let place = (controller.view(), *count, controller.version()?);

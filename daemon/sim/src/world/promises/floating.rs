@@ -56,7 +56,7 @@ pub(crate) fn unsettled(world: &World, slots: u64) -> Option<Broken> {
             if let Some((address, _)) = served().find(|(_, is_marked)| !**is_marked) {
                 return Some(("marked", format!("{address} on {slot} lacks its mark")));
             }
-            let desired = world.nodes[usize::from(slot)].daemon.controller.desired()?;
+            let desired = world.nodes[usize::from(slot)].daemon.failover.controller().desired()?;
             let held = desired
                 .resources
                 .iter()

@@ -57,7 +57,7 @@ pub(crate) fn broken_among(world: &World, address: &Resource, holder: u8, member
 
 /// No node begins MASTER in a view in which another member serves the address.
 pub(crate) fn beside_holder(world: &World, slot: u8, resource: &str) -> Option<Broken> {
-    let view = world.nodes[usize::from(slot)].daemon.controller.view();
+    let view = world.nodes[usize::from(slot)].daemon.failover.controller().view();
     let is_member =
         |other: &u8| *other != slot && world.nodes[usize::from(*other)].membership().installed().view == view;
     let holder = holders(world, address_of(world, resource)?).find(is_member)?;

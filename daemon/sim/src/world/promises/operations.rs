@@ -95,7 +95,7 @@ pub(crate) fn stopped(world: &World, nodes: u64) -> Option<Broken> {
 
 /// All earlier outputs of the controller have been taken.
 pub(crate) fn refused(world: &mut World, slot: u8, before: &[AdminOperation]) -> Option<Broken> {
-    let controller = &mut world.daemon(slot).controller;
+    let controller = world.daemon(slot).failover.controller_mut();
     let output = controller.poll_output();
     (output.is_some() || controller.operations(None) != before)
         .then(|| ("refused_unchanged", format!("{slot} refuses, and does {output:?}")))
@@ -110,7 +110,7 @@ pub(crate) fn hears_absent(world: &World, slot: u8) -> bool {
             && !world.stands_still(other)
             && world.wires.between(world.plan.links, slot, other) != 0
     };
-    bits(answering & !own.controller.view().members).any(is_wired)
+    bits(answering & !own.failover.controller().view().members).any(is_wired)
 }
 
 /// Whether a node's disk has a cluster stop.
@@ -140,7 +140,8 @@ pub(crate) fn pending(world: &World) -> impl Iterator<Item = (u8, AdminOperation
             change_progress(&daemon.supervisor, slot),
         ];
         daemon
-            .controller
+            .failover
+            .controller()
             .operations(None)
             .into_iter()
             .chain(local.into_iter().flatten())

@@ -81,11 +81,12 @@ fn wrong(world: &World, desired: &Desired, name: &str) -> Option<String> {
 
 /// Why failover has not come to rest.
 fn unrest(world: &World) -> Option<String> {
-    if let Some(slot) = world.nodes.iter().position(|node| !node.daemon.controller.notifications().is_idle())
+    if let Some(slot) =
+        world.nodes.iter().position(|node| !node.daemon.failover.controller().notifications().is_idle())
     {
         return Some(format!("{slot} runs notify scripts"));
     }
-    let machines = (0u8..).zip(world.nodes.iter().map(|node| node.daemon.controller.machine()));
+    let machines = (0u8..).zip(world.nodes.iter().map(|node| node.daemon.failover.controller().machine()));
     let leads = |(slot, machine): &(u8, &Failover)| machine.member().coordinator() == Some(*slot);
     let Some((slot, machine)) = machines.into_iter().find(leads) else {
         return Some("nobody coordinates".to_owned());

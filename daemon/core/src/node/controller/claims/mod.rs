@@ -8,7 +8,6 @@ mod attempts;
 mod queue;
 
 use core::net::IpAddr;
-use core::ops::Range;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringbeat_common::view::View;
@@ -17,14 +16,12 @@ use self::address::ClaimedAddress;
 pub use self::attempts::{ClaimEvent, ClaimResult};
 use self::queue::{CallKind, ProviderCall, ProviderQueue};
 use super::{Controller, Output};
-use crate::failover::{Beginning, Ended, Input, Key, Member};
+use crate::failover::{Beginning, Ended, Failover, Input, Key, Member};
 use crate::mutation::Mutation;
 use crate::node::messages::ToSupervisor;
 use crate::policy::desired::{Desired, Fence};
 use crate::policy::signal::{SignalChange, SignalName};
 
-/// The ids of commands, between those of actions and of checks.
-pub(super) const IDS: Range<u64> = 1 << 58..1 << 59;
 /// The wait for the next view after the supervisor has refused a claim, in ns.
 const REFUSED_NS: u64 = 20_000_000;
 
@@ -54,7 +51,6 @@ pub(super) struct ProviderClaims {
     providers: BTreeMap<String, ProviderQueue>,
     /// The signals of addresses that the configuration has dropped.
     dropped: Vec<SignalName>,
-    count: u64,
     next_ns: Option<u64>,
 }
 
@@ -86,6 +82,11 @@ impl ProviderClaims {
             self.providers.entry(program).or_default().addresses.insert(key, entry);
         }
         self.dropped.extend(before.into_values().flat_map(|it| it.names));
+    }
+
+    /// Whether a command with this id runs, or waits for its permission.
+    pub(super) fn has_call(&self, id: u64) -> bool {
+        self.providers.values().flat_map(|queue| &queue.running).any(|(running, _)| *running == id)
     }
 
     /// The supervisor allows a claim to begin until this time, or not at all.
@@ -120,9 +121,16 @@ impl ProviderClaims {
     }
 
     /// Begins the commands that are due. Returns the addresses that another node is to try.
-    fn poll(&mut self, member: Member<'_>, view: View, now_ns: u64, out: &mut VecDeque<Output>) -> Vec<Key> {
+    fn poll(
+        &mut self,
+        machine: &mut Failover,
+        view: View,
+        now_ns: u64,
+        out: &mut VecDeque<Output>,
+    ) -> Vec<Key> {
         let mut exhausted: Vec<Key> = Vec::new();
         for queue in self.providers.values_mut() {
+            let member: Member<'_> = machine.member();
             let mut due: Vec<ProviderCall> = Vec::new();
             for (at_ns, call) in queue.calls(member, view.members, now_ns) {
                 let is_held = queue.addresses[&call.key].attempts.as_ref().is_some_and(|it| it.is_held);
@@ -148,10 +156,10 @@ impl ProviderClaims {
             if queue.running.is_some() {
                 continue;
             }
-            self.count += 1;
-            let (id, is_claim) = (IDS.start + self.count, call.kind == CallKind::Claim);
+            let is_claim: bool = call.kind == CallKind::Claim;
             let is_leased =
                 member.definition(&call.key.resource).is_some_and(|(_, fence)| fence == Fence::Lease);
+            let id: u64 = machine.reserve_id();
             queue.begin(id, call, now_ns);
             if is_claim && self.mutation != Mutation::ClaimedWithoutLease {
                 out.push_back(Output::Supervisor(ToSupervisor::MayBegin {
@@ -206,7 +214,7 @@ impl Controller {
         if self.is_apart || !member.is_serving() {
             return;
         }
-        for key in self.claims.poll(member, self.view, self.now_ns, &mut self.outputs) {
+        for key in self.claims.poll(&mut self.machine, self.view, self.now_ns, &mut self.outputs) {
             self.outages.start_ended(key.clone(), false);
             let reason =
                 "it could not be claimed at the provider; run its `claim` command by hand to see why"

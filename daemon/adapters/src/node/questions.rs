@@ -1,0 +1,79 @@
+//! Questions that all members answer: validations, reloads and queries.
+
+use ringbeat_agents::Action;
+use ringbeat_core::failover::inspection::{Finding, Input, MemberQuery, MemberRequest, Output, Question};
+use ringbeat_core::node::admin::ReloadResults;
+use ringbeat_core::node::controller::ControllerInput;
+use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::protocol;
+
+use super::{FailoverNode, JobOwner, NodeOutput};
+use crate::{legacy, members};
+
+impl FailoverNode {
+    /// Asks all members. Returns the number in [`NodeOutput::Answers`]; none if too many questions are open, or this one is too long.
+    pub fn ask(&mut self, mut request: MemberRequest, now_ns: u64) -> Option<u64> {
+        if self.controller.machine().member().protocol() < protocol::OPERATIONS {
+            request = MemberRequest::Validate(legacy::encode(request));
+        }
+        self.inspection.ask(&request, now_ns)
+    }
+
+    pub(super) fn follow_inspection(&mut self, output: Output) {
+        match output {
+            Output::Submit { bytes } => self.submit(bytes),
+            Output::Answer { number, findings } => {
+                self.outputs.push_back(NodeOutput::Answers { number, findings })
+            }
+            Output::Look { question, subject } => match legacy::decode(subject) {
+                // A witness carries out nothing.
+                request
+                    if self.controller.is_witness()
+                        && request != MemberRequest::Query(MemberQuery::NodeCheck) =>
+                {
+                    self.answer(question, Vec::new())
+                }
+                MemberRequest::Query(query) => self.outputs.push_back(NodeOutput::Query { question, query }),
+                MemberRequest::Reload(request) => self.feed(ControllerInput::Reload { question, request }),
+                MemberRequest::Validate(text) => {
+                    self.outputs.push_back(NodeOutput::Validate { question, text })
+                }
+            },
+        }
+    }
+
+    pub(super) fn answer(&mut self, question: Question, findings: Vec<Finding>) {
+        self.inspection.handle(Input::Looked { question, findings }, self.now_ns);
+    }
+
+    pub(super) fn answer_reload(&mut self, question: Question, results: ReloadResults) {
+        for (key, result) in &results {
+            match result {
+                Ok(()) => tracing::info!(resource = key.name(), "reloaded the resource"),
+                Err(reason) => tracing::warn!(
+                    resource = key.name(),
+                    reason = reason.to_string(),
+                    "cannot reload the resource"
+                ),
+            }
+        }
+        self.answer(question, members::reload_findings(results));
+    }
+
+    pub(super) fn validate(&mut self, question: Question, wanted: Desired) {
+        for order in self.looks.begin(question, wanted, &mut self.descriptions) {
+            let owner: JobOwner = if order.action == Action::MetaData {
+                JobOwner::Description(order.id)
+            } else {
+                JobOwner::Unit(order.id)
+            };
+            self.begin_job(owner, order);
+        }
+    }
+
+    pub(super) fn end_validations(&mut self) {
+        for (question, findings) in self.looks.ended(&self.descriptions) {
+            self.answer(question, findings);
+        }
+    }
+}
