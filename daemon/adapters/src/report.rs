@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ringbeat_admin::overview::{has_pending_claim, is_idle};
 use ringbeat_admin::readiness::StandbyFacts;
+use ringbeat_admin::states::{FailoverPhase, FencingOutcome};
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{ActReport, DetailedFailoverReport, ErrorReply, FailoverReport, FencingReport, code};
 use ringbeat_core::node::controller::{Controller, DeviceReport};
@@ -56,7 +57,7 @@ impl Reporter<'_> {
             node: self.controller.nodes().name(slot),
             by: self.controller.nodes().name(by),
             reason: why.to_owned(),
-            outcome: "pending".to_owned(),
+            outcome: FencingOutcome::Pending.to_string(),
             ..FencingReport::default()
         });
         others.chain(self.controller.devices().pending().map(|it| self.own_fencing(it))).collect()
@@ -64,13 +65,17 @@ impl Reporter<'_> {
 
     fn own_fencing(&self, report: &DeviceReport) -> FencingReport {
         let DeviceReport { node, reason, time_ms, is_done, text } = report.clone();
-        let outcome = is_done.map_or("pending", |is_done| if is_done { "done" } else { "failed" }).to_owned();
+        let outcome = match is_done {
+            None => FencingOutcome::Pending,
+            Some(true) => FencingOutcome::Done,
+            Some(false) => FencingOutcome::Failed,
+        };
         FencingReport {
             node,
             by: self.controller.nodes().own_name(),
             reason,
             time_ms,
-            outcome,
+            outcome: outcome.to_string(),
             text,
             ..FencingReport::default()
         }
@@ -105,9 +110,9 @@ impl Reporter<'_> {
     /// The whole report. This may cost a plan.
     pub fn report(&self) -> Result<DetailedFailoverReport, ErrorReply> {
         let FailoverSample { mut report, fencing_error, status, operations, .. } = self.sample();
-        if report.standing == "working" {
+        if FailoverPhase::of(&report.standing) == FailoverPhase::Working {
             if status.as_ref().is_some_and(|status| self.is_idle(status)) {
-                "idle".clone_into(&mut report.standing);
+                report.standing = FailoverPhase::Idle.to_string();
             } else {
                 report.trouble = report.trouble.or(fencing_error);
             }
@@ -145,18 +150,18 @@ impl Reporter<'_> {
             Some(_) => self.controller.machine().status(now_ns),
             None => Some(self.blank()),
         };
-        let standing = if excuse.is_some() {
-            FailoverReport::UNSEEN
+        let phase = if excuse.is_some() {
+            FailoverPhase::Witness
         } else if self.controller.is_apart() {
-            "apart"
+            FailoverPhase::Apart
         } else if self.controller.version().is_none() {
-            "empty"
+            FailoverPhase::Empty
         } else if status.is_none() {
-            "reporting"
+            FailoverPhase::Reporting
         } else if on_trial.is_some() {
-            "idle"
+            FailoverPhase::Idle
         } else {
-            "working"
+            FailoverPhase::Working
         };
         let acts =
             self.controller.actions().values().filter(|running| !running.is_monitor()).map(|running| {
@@ -164,7 +169,7 @@ impl Reporter<'_> {
                 ActReport { task, resource, for_ms: now_ns.saturating_sub(running.since_ns) / 1_000_000 }
             });
         let report = FailoverReport {
-            standing: standing.to_owned(),
+            standing: phase.to_string(),
             coordinator: self
                 .controller
                 .machine()
@@ -219,6 +224,6 @@ fn claim_errors(status: &Status) -> impl Iterator<Item = ((String, String), Stri
 
 fn told(fencing: Fencing) -> FencingReport {
     let Fencing { id, node, by, time_ms, is_dead, why, how } = fencing;
-    let outcome = if is_dead { "done" } else { "failed" }.to_owned();
-    FencingReport { id, node, by, reason: why, time_ms, outcome, text: how }
+    let outcome = if is_dead { FencingOutcome::Done } else { FencingOutcome::Failed };
+    FencingReport { id, node, by, reason: why, time_ms, outcome: outcome.to_string(), text: how }
 }

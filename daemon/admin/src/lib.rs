@@ -23,6 +23,7 @@ pub mod resource_index;
 pub mod settings;
 pub mod snapshot;
 pub mod span;
+pub mod states;
 pub mod stored;
 pub mod validate;
 pub mod warnings;

@@ -5,8 +5,10 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use ringbeat_control::{ActReport, FailedAction, FailoverReport, FenceDeviceReport, StateReport};
-use ringbeat_core::policy::desired::{Action, Desired, Fence};
+use ringbeat_control::{
+    ActReport, FailedAction, FailoverReport, FenceDeviceReport, InstanceState, StateReport,
+};
+use ringbeat_core::policy::desired::{Action, Desired, Fence, Role};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::plan::{Placement, Plan, Step, Task};
 use ringbeat_core::policy::status::{
@@ -16,6 +18,7 @@ use serde::Serialize;
 
 use crate::outlook::{is_felt, named};
 use crate::resource_index::ResourceIndex;
+use crate::states::FailoverPhase;
 
 const NO_QUORUM: &str = "no quorum; it may run on other nodes";
 const NO_RING: &str = "the ring is not operational; see `ringbeat status`";
@@ -96,9 +99,8 @@ pub struct Row {
     pub within: Vec<String>,
     /// The node.
     pub node: Option<String>,
-    /// `started`, `unpromoted`, `promoted`, `stopped`; `failed`; `failing`: its node is restarting it; `gated`: it runs behind a closed gate, or is not claimed yet;
-    /// `lost`: it may still run on a lost node; `unknown`.
-    pub state: &'static str,
+    /// `Gated` includes an address that is not claimed at its provider yet.
+    pub state: InstanceState,
     /// Since the last cleanup.
     pub failures: u32,
     /// What is being done to it, or will be next.
@@ -136,7 +138,7 @@ impl Overview {
     ) -> Self {
         // Without a committed configuration the status is blank, and without a ring it is that of an earlier view.
         let is_blank = stale.is_some() && report.version.is_none();
-        let is_apart = report.standing == "apart";
+        let is_apart = FailoverPhase::of(&report.standing) == FailoverPhase::Apart;
         let status = status.filter(|_| !is_blank && !is_apart);
         Self::with_rows(desired, report, status.map(|status| (status, rows(desired, status))), stale)
     }
@@ -148,7 +150,8 @@ impl Overview {
         known: Option<(&Status, Vec<Row>)>,
         stale: Option<&Stale>,
     ) -> Self {
-        let is_apart = report.standing == "apart";
+        let phase = FailoverPhase::of(&report.standing);
+        let is_apart = phase == FailoverPhase::Apart;
         let (status, rows) = known.unzip();
         let mut resources = rows.unwrap_or_else(|| unknown(desired, &report, stale));
         let failed_actions = status.map(|status| current_failures(&report, status)).unwrap_or_default();
@@ -161,8 +164,8 @@ impl Overview {
             stale: stale.map(Stale::reason).or_else(|| is_apart.then(|| NO_RING.to_owned())),
             is_known: status.is_some(),
             standing: match stale {
-                Some(Stale::NoQuorum) if report.standing == "empty" => "no quorum".to_owned(),
-                Some(_) if report.standing == "empty" => "reporting".to_owned(),
+                Some(Stale::NoQuorum) if phase == FailoverPhase::Empty => FailoverPhase::NoQuorum.to_string(),
+                Some(_) if phase == FailoverPhase::Empty => FailoverPhase::Reporting.to_string(),
                 _ => report.standing,
             },
             coordinator: report.coordinator,
@@ -181,18 +184,21 @@ impl Overview {
 /// A service that its node is restarting counts as running in the status.
 pub fn mark_failing(rows: &mut [Row], failures: &[FailedAction]) {
     for failure in failures.iter().filter(|failure| failure.is_restarting) {
-        for row in rows.iter_mut().filter(|row| row.has_failed_by(failure) && row.state == "started") {
-            (row.state, row.is_well) = ("failing", false);
+        for row in
+            rows.iter_mut().filter(|row| row.has_failed_by(failure) && row.state == InstanceState::Started)
+        {
+            row.state = InstanceState::Failing;
+            row.is_well = false;
             row.why = format!("{}; its node is restarting it", failure.reason);
         }
     }
 }
 
 fn unknown(desired: &Desired, report: &FailoverReport, stale: Option<&Stale>) -> Vec<Row> {
-    let why = match report.standing.as_str() {
-        FailoverReport::UNSEEN => "this node is a witness",
+    let why = match FailoverPhase::of(&report.standing) {
+        FailoverPhase::Witness => "this node is a witness",
         _ if stale == Some(&Stale::NoQuorum) => NO_QUORUM,
-        "apart" => NO_RING,
+        FailoverPhase::Apart => NO_RING,
         _ => "not all nodes have reported their resource status yet",
     };
     let index = ResourceIndex::new(desired);
@@ -200,7 +206,7 @@ fn unknown(desired: &Desired, report: &FailoverReport, stale: Option<&Stale>) ->
         resource: name.clone(),
         within: index.containers(name),
         node: None,
-        state: "unknown",
+        state: InstanceState::Unknown,
         failures: 0,
         next: None,
         why: why.to_owned(),
@@ -242,6 +248,15 @@ pub(crate) fn rows_of(desired: &Desired, status: &Status, plan: &Plan) -> Vec<Ro
     names.into_iter().flat_map(rows).collect()
 }
 
+const fn state_of(role: Role) -> InstanceState {
+    match role {
+        Role::Stopped => InstanceState::Stopped,
+        Role::Started => InstanceState::Started,
+        Role::Unpromoted => InstanceState::Unpromoted,
+        Role::Promoted => InstanceState::Promoted,
+    }
+}
+
 fn by_name<'a, T>(items: &'a [T], name: impl Fn(&'a T) -> &'a str) -> BTreeMap<&'a str, Vec<&'a T>> {
     let mut groups: BTreeMap<&str, Vec<&T>> = BTreeMap::new();
     items.iter().for_each(|item| groups.entry(name(item)).or_default().push(item));
@@ -276,7 +291,12 @@ impl Scene<'_> {
                 |it: &&Instance| it.node == *node && (it.copy.is_none() || it.copy == placement.copy);
             if !shown.iter().any(is_shown) {
                 let next = self.next(node, placement.copy);
-                rows.push(self.row((Some(node), placement.copy), "stopped", next, &placement.reason));
+                rows.push(self.row(
+                    (Some(node), placement.copy),
+                    InstanceState::Stopped,
+                    next,
+                    &placement.reason,
+                ));
             }
         }
         // Copies without a node are no fault while others run: there are as many as there can be.
@@ -286,7 +306,11 @@ impl Scene<'_> {
             let is_unknown = !self.status.quorate
                 && !self.index.is_stopped(self.name)
                 && self.status.nodes.iter().any(|node| node.state != NodeState::Online);
-            let (state, why) = if is_unknown { ("unknown", NO_QUORUM) } else { ("stopped", &*first.reason) };
+            let (state, why) = if is_unknown {
+                (InstanceState::Unknown, NO_QUORUM)
+            } else {
+                (InstanceState::Stopped, &*first.reason)
+            };
             rows.push(self.row((None, None), state, None, why));
         }
         rows
@@ -294,8 +318,8 @@ impl Scene<'_> {
 
     fn of_instance(&self, instance: &Instance, placements: &[&Placement], runs: bool) -> Row {
         let node = &instance.node;
-        let state = self.status.nodes.iter().find(|known| known.name == *node).map(|known| known.state);
-        let is_lost = matches!(state, Some(NodeState::Unclean | NodeState::Unseen));
+        let node_state = self.status.nodes.iter().find(|known| known.name == *node).map(|known| known.state);
+        let is_lost = matches!(node_state, Some(NodeState::Unclean | NodeState::Unseen));
         let place = placements.iter().find(|placement| {
             placement.node.as_ref() == Some(node)
                 && (instance.copy.is_none() || placement.copy == instance.copy)
@@ -308,17 +332,17 @@ impl Scene<'_> {
             _ => self.next(node, instance.copy),
         };
         let is_active = instance.role.is_active();
-        let word = match instance.role {
-            _ if is_active && is_lost => "lost",
+        let state = match instance.role {
+            _ if is_active && is_lost => InstanceState::Lost,
             _ if instance.failed.is_some() && (is_active || !runs && !self.index.is_stopped(self.name)) => {
-                "failed"
+                InstanceState::Failed
             }
-            _ if instance.migration.is_some_and(Migration::is_partial) => "migrating",
-            _ if is_active && self.is_gated(instance) => "gated",
-            role => role.word(),
+            _ if instance.migration.is_some_and(Migration::is_partial) => InstanceState::Migrating,
+            _ if is_active && self.is_gated(instance) => InstanceState::Gated,
+            role => state_of(role),
         };
         let reason = match place {
-            _ if word == "gated" => {
+            _ if state == InstanceState::Gated => {
                 "its node's gate is closed (no valid lease), so its traffic is blocked".to_owned()
             }
             Some(place) => place.reason.clone(),
@@ -327,12 +351,12 @@ impl Scene<'_> {
                 format!("it failed here; clear the failure with `ringbeat resource cleanup {}`", self.name)
             }
         };
-        let mut row = self.row((Some(node), instance.copy), word, next, &reason);
+        let mut row = self.row((Some(node), instance.copy), state, next, &reason);
         row.failures = instance.fail_count;
         if !is_active && runs {
             // It runs elsewhere.
             row.is_well = row.next.is_none();
-        } else if word == instance.role.word() && is_active && row.next.is_none() {
+        } else if state == state_of(instance.role) && is_active && row.next.is_none() {
             row.is_well = true;
             if !self.is_left_alone(node) {
                 row.why.clear();
@@ -347,7 +371,8 @@ impl Scene<'_> {
         let Some(node) = self.status.nodes.iter().find(|it| it.name == node) else { return };
         let attribute = |prefix: &str| node.attributes.get(&format!("{prefix}{}", self.name));
         if is_unclaimed(self.desired, self.index, self.name, node) {
-            (row.state, row.is_well) = ("gated", false);
+            row.state = InstanceState::Gated;
+            row.is_well = false;
             "not serving: it is not claimed at the provider yet".clone_into(&mut row.why);
         } else if let Some(error) = attribute(ROUTING_ERROR_PREFIX) {
             (row.why, row.is_well) = (error.to_string(), false);
@@ -357,7 +382,7 @@ impl Scene<'_> {
     fn row(
         &self,
         (node, copy): (Option<&String>, Option<u32>),
-        state: &'static str,
+        state: InstanceState,
         next: Option<(String, String)>,
         reason: &str,
     ) -> Row {
@@ -368,7 +393,7 @@ impl Scene<'_> {
             node: node.cloned(),
             state,
             failures: 0,
-            is_well: state == "stopped" && next.is_none() && self.index.is_stopped(self.name),
+            is_well: state == InstanceState::Stopped && next.is_none() && self.index.is_stopped(self.name),
             next,
             why: why.unwrap_or_else(|| reason.to_owned()),
         }

@@ -5,9 +5,10 @@ use std::io;
 use std::time::Duration;
 
 use ringbeat_admin::error::EditError;
+use ringbeat_admin::states::FailoverPhase;
 use ringbeat_client::Error as Cpg;
 use ringbeat_config::{ConfigError, KeyError};
-use ringbeat_control::{ClientError, ErrorReply, FailoverReport, code};
+use ringbeat_control::{ClientError, ErrorReply, code};
 use ringbeat_import::ImportError;
 use serde::Serialize;
 use thiserror::Error;
@@ -210,7 +211,7 @@ impl Failure {
             Self::NoSuchNode { known, .. } => Some(format!("the nodes are: {}", known.join(", "))),
             Self::NoSuchResource { nearest: Some(nearest), .. } => Some(format!("did you mean {nearest}?")),
             Self::NoSuchResource { .. } => Some("`ringbeat resources` lists all resources".to_owned()),
-            Self::NotKnownYet { standing } if standing == FailoverReport::UNSEEN => {
+            Self::NotKnownYet { standing } if FailoverPhase::of(standing) == FailoverPhase::Witness => {
                 Some("this node is a witness: run the command on a node that runs resources".to_owned())
             }
             Self::NotKnownYet { .. } => {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use ringbeat_admin::span::Span;
+use ringbeat_admin::states::{FencingOutcome, StoreState, is_pending};
 use ringbeat_control::{FailoverReport, FencingReport};
 use ringbeat_core::policy::desired::Moment;
 
@@ -16,7 +17,6 @@ use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::node::known;
-use crate::recover::SHORT_OF_VOTES;
 use crate::table::Column::Left;
 use crate::table::{Cell, Screen, Table, Tone};
 
@@ -91,7 +91,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FenceCase) -> Result<Exit, Failu
     };
     let patience = case.wait.or(case.is_off.then_some(WORD_PATIENCE));
     let end = patience.map(|patience| Instant::now() + patience.0);
-    while of(&report).is_none_or(|fencing| fencing.outcome == "pending") {
+    while of(&report).is_none_or(|fencing| is_pending(&fencing)) {
         if end.is_none_or(|end| Instant::now() >= end) {
             break;
         }
@@ -107,9 +107,9 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FenceCase) -> Result<Exit, Failu
     cluster.output.progress("");
     let fencing: Vec<FencingReport> = of(&report).into_iter().collect();
     cluster.output.value(fencing.as_slice(), text)?;
-    Ok(match fencing.first().map(|fencing| fencing.outcome.as_str()) {
-        Some("failed") => Exit::Error,
-        Some("done") => Exit::Fine,
+    Ok(match fencing.first().map(|fencing| FencingOutcome::of(&fencing.outcome)) {
+        Some(FencingOutcome::Failed) => Exit::Error,
+        Some(FencingOutcome::Done) => Exit::Fine,
         _ if patience.is_some() => Exit::NotAsWanted,
         _ => Exit::Fine,
     })
@@ -124,7 +124,10 @@ fn newest<'r>(report: &'r FailoverReport, node: &str, known: &[FencingReport]) -
 /// Says what runs there, and has the name typed.
 fn confirm(cluster: &Cluster<'_>, node: &str, is_off: bool) -> Result<(), Failure> {
     if is_off {
-        let is_short = cluster.client()?.state(None).is_ok_and(|state| state.standing == SHORT_OF_VOTES);
+        let is_short = cluster
+            .client()?
+            .state(None)
+            .is_ok_and(|state| StoreState::of(&state.standing) == StoreState::ShortOfVotes);
         let recovery = if is_short {
             "Once all absent nodes are confirmed, the cluster continues without them, as after `ringbeat cluster recover`.\n\
              Configuration changes that only they stored are discarded.\n"
@@ -176,9 +179,9 @@ fn text(fencings: &[FencingReport], screen: Screen) -> String {
     let columns = [Left("WHEN"), Left("NODE"), Left("OUTCOME"), Left("BY"), Left("WHY"), Left("HOW")];
     let mut table = Table::new(columns);
     for fencing in fencings {
-        let tone = match fencing.outcome.as_str() {
-            "done" => Tone::Good,
-            "failed" => Tone::Bad,
+        let tone = match FencingOutcome::of(&fencing.outcome) {
+            FencingOutcome::Done => Tone::Good,
+            FencingOutcome::Failed => Tone::Bad,
             _ => Tone::Warning,
         };
         table.push([

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use ringbeat_adapters::{legacy, members};
 use ringbeat_admin::edits;
 use ringbeat_admin::span::Span;
+use ringbeat_admin::states::{PeerState, StoreState, peer_state};
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{Client, ClientError, InspectionReport, code};
 use ringbeat_core::policy::desired::Role;
@@ -13,7 +14,6 @@ use ringbeat_core::policy::desired::Role;
 use crate::desired::change::{Change, Manner, wait};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::recover::SHORT_OF_VOTES;
 
 /// Asks all members, through a daemon of any release.
 pub(crate) fn ask_members(client: &mut Client, action: AdminAction) -> Result<InspectionReport, ClientError> {
@@ -56,8 +56,9 @@ pub(crate) fn recover(
     reason: &str,
     timeout: Duration,
 ) -> Result<bool, Failure> {
-    let is_heard = |state: &str| ["up", "stalled", "failed", "handover", "gone"].contains(&state);
-    if client.state(None)?.standing != SHORT_OF_VOTES
+    use PeerState::{Failed, Gone, Handover, Stalled, Up};
+    let is_heard = |state: &str| matches!(peer_state(state), Some(Up | Stalled | Failed | Handover | Gone));
+    if StoreState::of(&client.state(None)?.standing) != StoreState::ShortOfVotes
         || client.peers()?.iter().any(|it| absent.contains(&it.name) && is_heard(&it.state))
     {
         return Err(Failure::Wish {
@@ -70,7 +71,8 @@ pub(crate) fn recover(
     let (end, mut serving) = (Instant::now() + timeout, false);
     while !serving && Instant::now() < end {
         thread::sleep(Duration::from_millis(50));
-        serving = client.quorum()?.quorate && client.state(None)?.standing == "settled";
+        serving =
+            client.quorum()?.quorate && StoreState::of(&client.state(None)?.standing) == StoreState::Settled;
     }
     Ok(serving)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use ringbeat_admin::edits;
 use ringbeat_admin::settings::Attribute;
-use ringbeat_control::BuildReport;
+use ringbeat_control::{BuildReport, MemberState};
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::{NodeState, NodeStatus, Status};
 use serde::Serialize;
@@ -70,8 +70,7 @@ pub(crate) struct MaintenanceCase {
 #[derive(Debug, Serialize)]
 struct NodeRow {
     name: String,
-    /// `online`, `pending`, `offline`, `lost` or `unseen`.
-    state: &'static str,
+    state: MemberState,
     /// `standby`, `standby until cleanup`, `lost too often`, `cannot read the desired state`, `maintenance`, `leaving`.
     flags: Vec<&'static str>,
     /// Resources that run there.
@@ -162,11 +161,11 @@ fn nodes(desired: &Desired, status: &Status, builds: &BuildReport) -> Vec<NodeRo
         NodeRow {
             name: node.name.clone(),
             state: match node.state {
-                NodeState::Online => "online",
-                NodeState::Pending => "pending",
-                NodeState::Offline => "offline",
-                NodeState::Unclean => "lost",
-                NodeState::Unseen => "unseen",
+                NodeState::Online => MemberState::Online,
+                NodeState::Pending => MemberState::Pending,
+                NodeState::Offline => MemberState::Offline,
+                NodeState::Unclean => MemberState::Lost,
+                NodeState::Unseen => MemberState::Unseen,
             },
             flags: flags.into_iter().filter_map(|(is_so, flag)| is_so.then_some(flag)).collect(),
             resources: count_on(status, &node.name),
@@ -192,8 +191,8 @@ fn text(nodes: &[NodeRow], screen: Screen) -> String {
     ]);
     for node in nodes {
         let tone = match node.state {
-            "online" if node.flags.is_empty() => Tone::Good,
-            "lost" => Tone::Bad,
+            MemberState::Online if node.flags.is_empty() => Tone::Good,
+            MemberState::Lost => Tone::Bad,
             _ => Tone::Warning,
         };
         let attributes: Vec<String> =
@@ -201,7 +200,7 @@ fn text(nodes: &[NodeRow], screen: Screen) -> String {
         let build = node.version.as_ref().zip(node.commit.as_ref());
         table.push([
             Cell::from(&node.name),
-            Cell::toned(node.state, tone),
+            Cell::toned(node.state.name(), tone),
             Cell::from(node.resources.to_string()),
             Cell::from(node.flags.join(",")),
             Cell::from(attributes.join(" ")),

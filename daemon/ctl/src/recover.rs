@@ -15,8 +15,6 @@ use crate::table::Screen;
 
 /// How long the command waits for the cluster to serve.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// The standing of a store that cannot commit for lack of nodes.
-pub(crate) const SHORT_OF_VOTES: &str = "short of votes";
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverOptions {

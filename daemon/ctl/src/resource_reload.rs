@@ -2,7 +2,7 @@
 
 use clap::Args;
 use ringbeat_control::admin::AdminAction;
-use ringbeat_control::{FindingReport, InspectionReport};
+use ringbeat_control::{FindingReport, InspectionReport, InstanceState};
 use ringbeat_core::policy::desired::Kind;
 use serde::Serialize;
 
@@ -45,7 +45,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &ReloadOptions) -> Result<Exit
         desired.resources.iter().any(|it| it.name == name && desired.whole(it).kind == Some(Kind::Address))
     };
     rows.retain(|row| {
-        row.state != "stopped"
+        row.state != InstanceState::Stopped
             && row.node.is_some()
             && (node.is_none() || row.node == *node)
             && !is_address(row.own())

@@ -7,6 +7,7 @@ use ringbeat_control::{
 
 use super::reachability::{isolation, ports, ring_ports, slow_link};
 use super::{Finding, Health};
+use crate::states::{PeerState, is_up, peer_state};
 
 /// Resources that get a finding of their own. The snapshot's problems count the rest.
 const RESOURCES_MAX: usize = 20;
@@ -64,9 +65,9 @@ fn is_waiting(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> bool {
     let is_alike = |version| version == status.config_version;
     node.id == status.node_id
         || status.view.is_none()
-            && peers().any(|it| it.state != "up")
+            && peers().any(|peer| !is_up(peer))
             && peers()
-                .any(|it| it.id == node.id && it.state == "up" && it.config_version.is_none_or(is_alike))
+                .any(|peer| peer.id == node.id && is_up(peer) && peer.config_version.is_none_or(is_alike))
 }
 
 fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> Finding {
@@ -76,19 +77,22 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
         return finding;
     }
     let start = format!("run `systemctl start ringbeatd` on {name}");
-    let (health, found, advice) = match peer.map_or("unknown", |peer| peer.state.as_str()) {
-        "left" | "leaving" => (Health::Warning, "was shut down cleanly".to_owned(), start),
-        "gone" => (
+    let state = peer.map_or(Some(PeerState::Unknown), |peer| peer_state(&peer.state));
+    let (health, found, advice) = match state {
+        Some(PeerState::Left | PeerState::Leaving) => {
+            (Health::Warning, "was shut down cleanly".to_owned(), start)
+        }
+        Some(PeerState::Gone) => (
             Health::Bad,
             "is up, but its daemon exited".to_owned(),
             format!("read `journalctl -u ringbeatd` there, then {start}"),
         ),
-        "stalled" | "failed" => (
+        Some(PeerState::Stalled | PeerState::Failed) => (
             Health::Bad,
             "is up, but its daemon is stalled".to_owned(),
             format!("check CPU, memory and disks on {name}"),
         ),
-        "up" | "handover" => match peer.and_then(|peer| peer.config_version) {
+        Some(PeerState::Up | PeerState::Handover) => match peer.and_then(|peer| peer.config_version) {
             Some(theirs) if theirs != snapshot.status.config_version => (
                 Health::Bad,
                 format!(
@@ -112,7 +116,7 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
             "was fenced".to_owned(),
             format!("`ringbeat why {name}` shows the cause; fix it, then power {name} on"),
         ),
-        "unknown" => {
+        Some(PeerState::Unknown) => {
             let advice = format!(
                 "{start}; if it runs, check the cables, the authkey and that UDP port {} is open",
                 ports(&snapshot.links)

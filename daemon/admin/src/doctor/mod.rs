@@ -35,6 +35,17 @@ pub enum Health {
     Bad,
 }
 
+impl Health {
+    /// Parses the word in `ringbeat -o json doctor`. A newer release's word counts as a warning.
+    pub fn of(word: &str) -> Self {
+        match word {
+            "good" => Self::Good,
+            "bad" => Self::Bad,
+            _ => Self::Warning,
+        }
+    }
+}
+
 /// A check and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {

@@ -6,9 +6,10 @@ use ringbeat_config::Config;
 use ringbeat_control::{ClusterSnapshot, LinkReport, PeerReport};
 
 use super::{Finding, Health};
+use crate::states::{PeerState, peer_state};
 
 fn is_silent(peer: &PeerReport) -> bool {
-    matches!(peer.state.as_str(), "down" | "unknown")
+    matches!(peer_state(&peer.state), Some(PeerState::Down | PeerState::Unknown))
 }
 
 /// The heartbeat ports, each once.

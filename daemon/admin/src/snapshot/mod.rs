@@ -22,6 +22,7 @@ pub use self::event_counter::EventCounter;
 use crate::overview::{self, Overview, Row, Stale};
 use crate::readiness::{MembershipFacts, ReadinessCache, StandbyFacts};
 use crate::resource_index::ResourceIndex;
+use crate::states::{FailoverPhase, FencingOutcome, PeerState, peer_state};
 
 /// The main loop's values, all from one iteration.
 #[derive(Clone, Debug)]
@@ -76,17 +77,19 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
     let configuration = configuration(store, desired);
     let empty = Desired::default();
     let desired = desired.unwrap_or(&empty);
+    let phase = FailoverPhase::of(&report.standing);
     // A blank status says nothing about absent nodes, and without a ring the status is that of an earlier view.
-    let status = status.filter(|_| report.version.is_some() && report.standing != "apart");
+    let status = status.filter(|_| report.version.is_some() && phase != FailoverPhase::Apart);
     let plan = status.as_ref().map(|status| plan(desired, status));
-    if let (Some(status), Some(plan), "working") = (&status, &plan, report.standing.as_str()) {
+    if let (Some(status), Some(plan), FailoverPhase::Working) = (&status, &plan, phase) {
         if overview::is_idle(status, || plan) {
-            "idle".clone_into(&mut report.standing);
+            report.standing = FailoverPhase::Idle.to_string();
         } else {
             report.trouble = report.trouble.or(fencing_error);
         }
     }
-    let (fencings, is_empty) = (std::mem::take(&mut report.fencings), report.standing == "empty");
+    let fencings = std::mem::take(&mut report.fencings);
+    let is_empty = phase == FailoverPhase::Empty;
     let is_witness = quorum.nodes.iter().any(|node| node.id == daemon.node_id && node.witness);
     let rows =
         status.as_ref().zip(plan.as_ref()).map(|(status, plan)| overview::rows_of(desired, status, plan));
@@ -115,15 +118,18 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         SnapshotDetails::default()
     };
     let nodes = quorum.nodes.iter().map(|node| {
-        let peer = peers.iter().find(|peer| peer.id == node.id).map_or("", |peer| &peer.state);
+        let peer = peers.iter().find(|peer| peer.id == node.id).and_then(|peer| peer_state(&peer.state));
         let mut node = member(node, peer, desired, status.as_ref());
         let instances = failover.resources.iter().flat_map(|resource| &resource.instances);
         let running = instances.filter(|it| it.state.is_running() && it.node.as_ref() == Some(&node.name));
         node.resources = running.count() as u32;
         let joined_ms = events.joined_ms(&node.name);
-        let mut fencings = failover.fencings.iter().filter(|it| it.node == node.name && it.outcome == "done");
-        if node.state == MemberState::Offline && peer != "left" && fencings.any(|it| it.time_ms >= joined_ms)
-        {
+        let was_fenced = failover.fencings.iter().any(|fencing| {
+            fencing.node == node.name
+                && FencingOutcome::of(&fencing.outcome) == FencingOutcome::Done
+                && fencing.time_ms >= joined_ms
+        });
+        if node.state == MemberState::Offline && peer != Some(PeerState::Left) && was_fenced {
             node.state = MemberState::Fenced;
         }
         node
@@ -215,7 +221,12 @@ fn configuration(store: StateReport, desired: Option<&Desired>) -> Configuration
 }
 
 /// `peer` is the failure detector's state of the node.
-fn member(node: &QuorumNode, peer: &str, desired: &Desired, status: Option<&Status>) -> NodeSnapshot {
+fn member(
+    node: &QuorumNode,
+    peer: Option<PeerState>,
+    desired: &Desired,
+    status: Option<&Status>,
+) -> NodeSnapshot {
     let known = status.and_then(|status| status.nodes.iter().find(|known| known.name == node.name));
     let wanted = desired.nodes.iter().find(|wanted| wanted.name == node.name);
     // The view decides membership, because the status follows it with a delay.
@@ -225,7 +236,7 @@ fn member(node: &QuorumNode, peer: &str, desired: &Desired, status: Option<&Stat
         (true, Some(_)) => MemberState::Pending,
         (false, Some(NodeState::Unclean | NodeState::Online | NodeState::Pending)) => MemberState::Lost,
         (false, Some(NodeState::Unseen)) => MemberState::Unseen,
-        (false, None) if peer == "unknown" => MemberState::Unseen,
+        (false, None) if peer == Some(PeerState::Unknown) => MemberState::Unseen,
         (false, None | Some(NodeState::Offline)) => MemberState::Offline,
     };
     NodeSnapshot {
@@ -252,14 +263,11 @@ fn resources(desired: &Desired, rows: Vec<Row>, events: &EventCounter) -> Vec<Re
         instances.entry(row.own()).or_default().push(InstanceSnapshot {
             number: row.resource.split_once(':').and_then(|(_, number)| number.parse().ok()),
             node: row.node,
-            state: InstanceState::EVERY
-                .into_iter()
-                .find(|state| state.name() == row.state)
-                .unwrap_or_default(),
+            state: row.state,
             ok: row.is_well,
             fail_count: row.failures,
             // The planner's reason is about the next placement, which explains nothing here.
-            reason: if row.state == "lost" && row.next.is_none() {
+            reason: if row.state == InstanceState::Lost && row.next.is_none() {
                 "its node is lost".to_owned()
             } else {
                 row.why

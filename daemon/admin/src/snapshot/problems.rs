@@ -9,6 +9,7 @@ use ringbeat_control::{
 
 use super::SnapshotDetails;
 use crate::readiness::{LossForecast, StandbyFacts};
+use crate::states::{RingState, StoreState, is_pending};
 
 /// A problem lists at most this many names, so that it stays one line.
 const NAMES_MAX: usize = 5;
@@ -82,13 +83,13 @@ fn cluster(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
         );
         let has_votes = quorum.total_votes >= quorum.quorum;
         list.add(Critical, "no_quorum", if has_votes { format!("no quorum: {}", quorum.why) } else { text });
-    } else if status.ring.state != "operational" {
+    } else if RingState::of(&status.ring.state) != RingState::Operational {
         list.add(
             Warning,
             "ring_not_operational",
             "the ring is not operational, so resources cannot be managed",
         );
-    } else if configuration.store != "settled" {
+    } else if StoreState::of(&configuration.store) != StoreState::Settled {
         let text =
             format!("the cluster configuration cannot be changed: the store is {}", configuration.store);
         list.add(Warning, "store_unavailable", text);
@@ -159,7 +160,7 @@ fn resources(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
 
 fn fencing(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     let failover = &snapshot.failover;
-    let pending = failover.fencings.iter().filter(|fencing| fencing.outcome == "pending");
+    let pending = failover.fencings.iter().filter(|fencing| is_pending(fencing));
     list.add_all(Warning, "fencing_pending", "fencing pending", pending.map(|it| &it.node));
     let failing = failover.fence_devices.iter().filter(|test| test.error.is_some());
     list.add_all(Warning, "fence_device_failed", "fence device fails its test", failing.map(|it| &it.device));

@@ -11,7 +11,8 @@ use ringbeat_admin::draft::Draft;
 use ringbeat_admin::edits::Ground;
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::outlook::Outlook;
-use ringbeat_control::EventRecord;
+use ringbeat_admin::states::FailoverPhase;
+use ringbeat_control::{EventRecord, InstanceState};
 use ringbeat_core::policy::desired::{Desired, Location, Moment, Role};
 use ringbeat_core::policy::score::Score;
 use serde::{Deserialize, Serialize};
@@ -71,11 +72,14 @@ impl<'a> Subject<'a> {
             return Err(refusal("another engine runs the resources", "see `ringbeat cluster trial`"));
         }
         refuse_second_benchmark(&desired, now())?;
-        if !status.quorate || report.standing != "idle" || own.iter().any(|row| !row.is_well) {
+        if !status.quorate
+            || FailoverPhase::of(&report.standing) != FailoverPhase::Idle
+            || own.iter().any(|row| !row.is_well)
+        {
             let what = format!("{name} is not running normally, or the cluster is busy or has no quorum");
             return Err(refusal(what, "`ringbeat resources` shows why"));
         }
-        let is_promoted = own.iter().any(|row| row.state == "promoted");
+        let is_promoted = own.iter().any(|row| row.state == InstanceState::Promoted);
         let is_clone = own.iter().any(|row| row.resource.contains(':'));
         let Some(home) = sole_node(&own, is_promoted).filter(|_| is_promoted || !is_clone) else {
             let help = "name a running resource, a group, or a clone with one promoted instance";
@@ -238,7 +242,11 @@ impl<'a> Subject<'a> {
         let (report, status) = self.cluster.known_present()?;
         let own = rows(&desired, &status).into_iter().filter(|row| row.is_of(&self.name)).collect();
         let carried_out = report.version.as_deref().map(version_numbers).unwrap_or_default();
-        Ok((report.standing == "idle" && carried_out >= *self.committed.borrow(), own))
+        Ok((
+            FailoverPhase::of(&report.standing) == FailoverPhase::Idle
+                && carried_out >= *self.committed.borrow(),
+            own,
+        ))
     }
 }
 
@@ -253,7 +261,7 @@ pub(super) enum MoveStep {
 }
 
 /// Every running resource with its node and state. Instances of a clone may swap their numbers, so those are left out.
-pub(super) fn placement(cluster: &Cluster<'_>) -> Result<Vec<(String, String, &'static str)>, Failure> {
+pub(super) fn placement(cluster: &Cluster<'_>) -> Result<Vec<(String, String, InstanceState)>, Failure> {
     let ((_, status), desired) = (cluster.known_present()?, cluster.desired()?);
     Ok(rows(&desired, &status)
         .into_iter()
@@ -289,13 +297,18 @@ fn version_numbers(version: &str) -> Vec<u64> {
 fn sole_node(own: &[Row], is_promoted: bool) -> Option<String> {
     // A failure on another node leaves a stopped row there.
     let is_trace = |row: &Row| {
-        row.state == "stopped"
-            && own.iter().any(|other| other.resource == row.resource && other.state != "stopped")
+        row.state == InstanceState::Stopped
+            && own.iter().any(|other| other.resource == row.resource && other.state != InstanceState::Stopped)
     };
-    let own: Vec<&Row> =
-        own.iter().filter(|row| !is_trace(row) && (!is_promoted || row.state == "promoted")).collect();
+    let own: Vec<&Row> = own
+        .iter()
+        .filter(|row| !is_trace(row) && (!is_promoted || row.state == InstanceState::Promoted))
+        .collect();
     let node = own.first()?.node.clone()?;
-    let runs = |row: &&Row| matches!(row.state, "started" | "promoted") && row.node.as_ref() == Some(&node);
+    let runs = |row: &&Row| {
+        matches!(row.state, InstanceState::Started | InstanceState::Promoted)
+            && row.node.as_ref() == Some(&node)
+    };
     own.iter().all(runs).then_some(node)
 }
 

@@ -1,5 +1,6 @@
 //! What a command is meant to bring about. A cluster can be healthy and idle without that.
 
+use ringbeat_control::InstanceState;
 use serde::Serialize;
 
 use crate::overview::Row;
@@ -30,7 +31,7 @@ pub(crate) struct Obstacle {
 }
 
 fn may_run(row: &Row) -> bool {
-    row.node.is_some() && row.state != "stopped"
+    row.node.is_some() && row.state != InstanceState::Stopped
 }
 
 impl Aim<'_> {
@@ -38,7 +39,7 @@ impl Aim<'_> {
         let is_on = |row: &Row, node: &str, promoted: bool| {
             may_run(row)
                 && row.node.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(node))
-                && (!promoted || row.state == "promoted")
+                && (!promoted || row.state == InstanceState::Promoted)
         };
         let is_reached = match self {
             Self::Configured => true,
@@ -74,7 +75,12 @@ mod tests {
 
     #[test]
     fn healthy_resources_can_miss_the_aim() {
-        let rows = [("n1", "promoted"), ("n2", "unpromoted"), ("n3", "stopped")].map(|(node, state)| Row {
+        let rows = [
+            ("n1", InstanceState::Promoted),
+            ("n2", InstanceState::Unpromoted),
+            ("n3", InstanceState::Stopped),
+        ]
+        .map(|(node, state)| Row {
             resource: "db".into(),
             within: Vec::new(),
             node: Some(node.into()),

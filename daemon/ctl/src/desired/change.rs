@@ -17,6 +17,7 @@ use ringbeat_admin::inspection::{self, Remark};
 use ringbeat_admin::outlook::{Outlook, removed_running};
 use ringbeat_admin::replacement;
 use ringbeat_admin::span::Span;
+use ringbeat_admin::states::{FailoverPhase, StoreState};
 use ringbeat_admin::stored;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
 use ringbeat_control::admin::OperationReport;
@@ -236,7 +237,7 @@ impl Change<'_> {
     /// The other one of two nodes, if nothing can be changed without it.
     fn missing_half(&self) -> Option<String> {
         let mut client = self.cluster.client().ok()?;
-        if client.state(None).ok()?.standing != "short of votes" {
+        if StoreState::of(&client.state(None).ok()?.standing) != StoreState::ShortOfVotes {
             return None;
         }
         let quorum = client.quorum().ok()?;
@@ -460,8 +461,7 @@ pub(crate) fn wait(
         };
         // Between the stop and the start of a restart, nothing is planned.
         let is_restarting = answer.operations.iter().any(|it| it.holds_resources && it.resource.is_some());
-        let is_idle =
-            is_carried_out && !is_restarting && matches!(report.standing.as_str(), "idle" | "empty");
+        let is_idle = is_carried_out && !is_restarting && FailoverPhase::of(&report.standing).is_settled();
         // The plan follows the last result, so that takes one more round.
         let has_pending_tracks = is_idle && has_pending_tracks(&mut client, &answer)?;
         let is_idle =
@@ -483,7 +483,7 @@ fn has_pending_tracks(client: &mut Client, answer: &DetailedFailoverReport) -> R
 }
 
 fn can_be_watched(report: &FailoverReport) -> Result<(), Failure> {
-    if report.standing == FailoverReport::UNSEEN {
+    if FailoverPhase::of(&report.standing) == FailoverPhase::Witness {
         return Err(Failure::NotKnownYet { standing: report.standing.clone() });
     }
     Ok(())

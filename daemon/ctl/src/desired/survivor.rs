@@ -4,6 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringbeat_admin::states::{FencingOutcome, StoreState};
 use ringbeat_control::admin::{AdminAction, OperationReport};
 use ringbeat_control::text::printable;
 use ringbeat_control::{ClientError, FencingReport};
@@ -33,11 +34,14 @@ pub(super) fn fence_with(cluster: &Cluster<'_>, peer: &str, text: &str) -> Resul
     let (deadline, mut failures) = (Instant::now() + TIMEOUT, Vec::<FencingReport>::new());
     while failures.len() < FAILURES_MAX && Instant::now() < deadline {
         thread::sleep(POLL);
-        if client.state(None)?.standing == "settled" {
+        if StoreState::of(&client.state(None)?.standing) == StoreState::Settled {
             return Ok(());
         }
         failures = client.failover()?.fencings;
-        failures.retain(|it| it.outcome == "failed" && earlier.iter().all(|old| old.id != it.id));
+        failures.retain(|it| {
+            FencingOutcome::of(&it.outcome) == FencingOutcome::Failed
+                && earlier.iter().all(|old| old.id != it.id)
+        });
     }
     client.admin::<OperationReport>(&AdminAction::TryFenceDevices { configuration: None })?;
     let why = failures.last().map_or("no result in time", |it| &it.text);

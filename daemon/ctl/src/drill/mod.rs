@@ -12,6 +12,7 @@ use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_admin::span::Span;
+use ringbeat_admin::states::FailoverPhase;
 use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, OperationKind, StoredOperation};
@@ -61,7 +62,7 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &DrillOptions) -> Result<Exit, 
     let (desired, (present, status)) = (cluster.desired()?, cluster.known_present()?);
     if desired.migration.is_some() {
         return Err(refusal("another engine runs the resources", "run `ringbeat cluster takeover` first"));
-    } else if !status.quorate || present.standing == "apart" {
+    } else if !status.quorate || FailoverPhase::of(&present.standing) == FailoverPhase::Apart {
         return Err(refusal("the cluster has no quorum", "see `ringbeat mon`"));
     }
     let mut report =

@@ -1,5 +1,6 @@
 //! The text of `ringbeat mon`.
 
+use ringbeat_admin::states::{FencingOutcome, is_pending};
 use ringbeat_control::text::printable;
 use ringbeat_control::{
     ClusterSnapshot, EdgeState, FencingReport, HealthLevel, LinkState, Mode, ResourceSnapshot,
@@ -245,7 +246,7 @@ impl Page {
     fn fencing(&mut self, snapshot: &ClusterSnapshot) {
         let failover = &snapshot.failover;
         let (pending, finished): (Vec<_>, Vec<_>) =
-            failover.fencings.iter().partition(|it| it.outcome == "pending");
+            failover.fencings.iter().partition(|fencing| is_pending(fencing));
         let failing: Vec<_> =
             failover.fence_devices.iter().filter_map(|it| Some((it, it.error.as_ref()?))).collect();
         if !failover.fencings.is_empty() || !failing.is_empty() {
@@ -254,9 +255,9 @@ impl Page {
         for FencingReport { node, by, reason, time_ms, outcome, text, .. } in
             pending.into_iter().chain(finished.into_iter().rev().take(FENCINGS_SHOWN))
         {
-            let tone = match outcome.as_str() {
-                "pending" => Tone::Warning,
-                "failed" => Tone::Bad,
+            let tone = match FencingOutcome::of(outcome) {
+                FencingOutcome::Pending => Tone::Warning,
+                FencingOutcome::Failed => Tone::Bad,
                 _ => Tone::Plain,
             };
             let time =

@@ -1,5 +1,6 @@
 //! `ringbeat quorum`: lines of `key: value`, then a record for each node.
 
+use ringbeat_admin::states::{ChangeStage, TakeoverRule};
 use ringbeat_control::{QuorumChange, QuorumReport};
 
 use crate::table::Column::{Left, Right};
@@ -21,11 +22,11 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
     line("total_votes", Tone::Plain, &report.total_votes.to_string());
     line("quorum", Tone::Plain, &report.quorum.to_string());
     line("flags", Tone::Plain, &report.flags.join(" "));
-    let (tone, takeover) = match report.takeover.as_str() {
-        "lease" => (Tone::Good, "after the previous node's lease has expired"),
-        "fenced" => (Tone::Warning, "only after the previous node has been fenced"),
-        "never" => (Tone::Plain, "not without quorum"),
-        other => (Tone::Plain, other),
+    let (tone, takeover) = match TakeoverRule::of(&report.takeover) {
+        TakeoverRule::Lease => (Tone::Good, "after the previous node's lease has expired"),
+        TakeoverRule::Fenced => (Tone::Warning, "only after the previous node has been fenced"),
+        TakeoverRule::Never => (Tone::Plain, "not without quorum"),
+        TakeoverRule::Unknown => (Tone::Plain, report.takeover.as_str()),
     };
     line("takeover", tone, takeover);
     if let Some(change) = &report.change {
@@ -49,12 +50,12 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
 pub(crate) fn change_progress(change: &QuorumChange) -> String {
     let QuorumChange { from, to, stage, waits_for, can_begin } = change;
     let nodes = waits_for.join(", ");
-    let how = match stage.as_str() {
+    let how = match ChangeStage::of(stage) {
         _ if !can_begin => "cannot start: the remaining nodes must be a majority before and after, and one \
              change cannot remove the votes of a majority; change fewer nodes at a time"
             .to_owned(),
-        "ready" if waits_for.is_empty() => "starts immediately".to_owned(),
-        "ready" => format!("starts when these nodes also run the new version: {nodes}"),
+        ChangeStage::Ready if waits_for.is_empty() => "starts immediately".to_owned(),
+        ChangeStage::Ready => format!("starts when these nodes also run the new version: {nodes}"),
         _ if waits_for.is_empty() => {
             "almost done; until then quorum needs a majority of both the old and the new voters".to_owned()
         }

@@ -1,6 +1,7 @@
 //! `ringbeat resources`: lines of `key: value`, then a record for each place where something runs, or should.
 
-use ringbeat_control::FenceDeviceReport;
+use ringbeat_admin::states::FailoverPhase;
+use ringbeat_control::{FenceDeviceReport, InstanceState};
 use ringbeat_core::policy::desired::Moment;
 
 use crate::failed_actions;
@@ -13,9 +14,9 @@ pub(crate) fn overview(overview: &Overview, screen: Screen) -> String {
     let mut line = |key: &str, tone: Tone, value: &str| {
         text.extend([key, ": ", &screen.paint.apply(tone, &one_line(value)), "\n"]);
     };
-    let tone = match overview.standing.as_str() {
-        "idle" => Tone::Good,
-        "empty" => Tone::Plain,
+    let tone = match FailoverPhase::of(&overview.standing) {
+        FailoverPhase::Idle => Tone::Good,
+        FailoverPhase::Empty => Tone::Plain,
         _ => Tone::Warning,
     };
     if overview.quorate {
@@ -67,9 +68,11 @@ pub(crate) fn rows(rows: &[Row], screen: Screen) -> String {
     .spare(&["PARENT", "FAILURES"]);
     for row in rows {
         let tone = match row.state {
-            "failed" | "failing" | "gated" | "lost" => Tone::Bad,
-            "stopped" | "unknown" if !row.is_well => Tone::Bad,
-            "stopped" => Tone::Plain,
+            InstanceState::Failed | InstanceState::Failing | InstanceState::Gated | InstanceState::Lost => {
+                Tone::Bad
+            }
+            InstanceState::Stopped | InstanceState::Unknown if !row.is_well => Tone::Bad,
+            InstanceState::Stopped => Tone::Plain,
             _ if row.is_well => Tone::Good,
             _ => Tone::Warning,
         };
@@ -77,7 +80,7 @@ pub(crate) fn rows(rows: &[Row], screen: Screen) -> String {
             Cell::from(&row.resource),
             Cell::from(row.within.join(",")),
             Cell::maybe(row.node.as_ref()),
-            Cell::toned(row.state, tone),
+            Cell::toned(row.state.name(), tone),
             Cell::from(row.failures.to_string()),
             Cell::maybe(row.next.as_ref()),
             Cell::from(&row.why),

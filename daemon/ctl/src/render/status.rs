@@ -1,5 +1,6 @@
 //! `ringbeat status`: lines of `key: value`.
 
+use ringbeat_admin::states::RingState;
 use ringbeat_control::{DetailedLinkReport, LeaseReport, RingLink, RingReport, Status};
 
 use crate::table::{Paint, Screen, Tone, one_line};
@@ -99,7 +100,7 @@ fn lease(lease: &LeaseReport) -> (Tone, String) {
 
 /// Whether messages flow.
 fn ring(ring: &RingReport) -> (Tone, String) {
-    let tone = if ring.state == "operational" { Tone::Good } else { Tone::Warning };
+    let tone = if RingState::of(&ring.state) == RingState::Operational { Tone::Good } else { Tone::Warning };
     let (epoch, cipher, waiting) = (ring.epoch, &ring.cipher, ring.backlog);
     let mode = &ring.link_mode;
     let mut text = format!("{}, view {epoch}, {cipher}, links {mode}, {waiting} messages queued", ring.state);

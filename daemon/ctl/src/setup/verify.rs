@@ -5,7 +5,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringbeat_admin::doctor::Health;
 use ringbeat_admin::snapshot::SnapshotDetails;
+use ringbeat_admin::states::{PeerState, RingState, peer_state};
 use ringbeat_control::admin::{AdminAction, OperationKind, OperationReport};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 struct NodeStatus {
     quorate: bool,
     view: Option<ViewMembers>,
-    ring: RingState,
+    ring: RingRow,
 }
 
 #[derive(Deserialize)]
@@ -32,7 +34,7 @@ struct ViewMembers {
 }
 
 #[derive(Deserialize)]
-struct RingState {
+struct RingRow {
     state: String,
 }
 
@@ -44,12 +46,13 @@ impl NodeStatus {
             let quorum = if self.quorate { "quorate" } else { "not quorate" };
             return Some(format!("is {quorum}, with {members} of {nodes} nodes in its view"));
         }
-        (self.ring.state != "operational").then(|| format!("has quorum, but its ring is {}", self.ring.state))
+        (RingState::of(&self.ring.state) != RingState::Operational)
+            .then(|| format!("has quorum, but its ring is {}", self.ring.state))
     }
 }
 
 #[derive(Deserialize)]
-struct PeerState {
+struct PeerRow {
     name: String,
     state: String,
     own: bool,
@@ -73,15 +76,15 @@ struct DoctorFinding {
 
 impl DoctorResult {
     pub(super) fn is_bad(&self) -> bool {
-        self.finding.health == "bad"
+        Health::of(&self.finding.health) == Health::Bad
     }
 
     pub(super) fn render(&self, nodes: usize, screen: Screen) -> String {
         let DoctorFinding { check, health, found, advice } = &self.finding;
-        let health = match health.as_str() {
-            "good" => screen.paint.apply(Tone::Good, "ok"),
-            "bad" => screen.paint.apply(Tone::Bad, "bad"),
-            other => screen.paint.apply(Tone::Warning, &one_line(other)),
+        let health = match Health::of(health) {
+            Health::Good => screen.paint.apply(Tone::Good, "ok"),
+            Health::Bad => screen.paint.apply(Tone::Bad, "bad"),
+            Health::Warning => screen.paint.apply(Tone::Warning, &one_line(health)),
         };
         let place =
             if self.nodes.len() == nodes { String::new() } else { format!(" ({})", self.nodes.join(", ")) };
@@ -178,8 +181,9 @@ fn poll(shell: &mut NodeShell, nodes: usize) -> Result<Option<String>, SetupErro
 }
 
 fn unheard_peers(shell: &mut NodeShell) -> Result<Option<String>, SetupError> {
-    let peers: Vec<PeerState> = query(shell, "peers")?.unwrap_or_default();
-    let unheard = peers.into_iter().filter(|peer| !peer.own && peer.state != "up");
+    let peers: Vec<PeerRow> = query(shell, "peers")?.unwrap_or_default();
+    let unheard =
+        peers.into_iter().filter(|peer| !peer.own && peer_state(&peer.state) != Some(PeerState::Up));
     let names: Vec<String> = unheard.map(|peer| peer.name).collect();
     Ok((!names.is_empty()).then(|| format!("does not hear {}", names.join(", "))))
 }

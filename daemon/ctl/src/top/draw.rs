@@ -191,13 +191,9 @@ fn links(frame: &mut Frame<'_>, model: &mut TopModel, area: Rect, row_height: u1
             frame.render_widget(line, area.rows().next_back().unwrap_or_default())
         };
         let time = |ns: Option<u64>| ns.map_or("-".to_owned(), |ns| words::duration(ns as f64 / 1e3));
-        let word = if peer.state == EdgeState::Up || peer.state == EdgeState::Late {
-            peer.state.name()
-        } else {
-            "down"
-        };
-        let longest =
-            samples().take(MARGIN_SAMPLES).filter_map(|it| it.silence).max().filter(|_| word != "down");
+        let is_heard = matches!(peer.state, EdgeState::Up | EdgeState::Late);
+        let word = if is_heard { peer.state.name() } else { "down" };
+        let longest = samples().take(MARGIN_SAMPLES).filter_map(|it| it.silence).max().filter(|_| is_heard);
         let left_us = longest.map(|ns| link.deadline_us as f64 - ns as f64 / 1e3);
         let tone = match left_us.map(|us| us / link.deadline_us as f64) {
             None => Tone::Plain,

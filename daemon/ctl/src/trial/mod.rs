@@ -11,6 +11,7 @@ use clap::Args;
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::readiness::awaits_checks;
 use ringbeat_admin::span::Span;
+use ringbeat_admin::states::StoreState;
 use ringbeat_core::policy::desired::Migration;
 
 pub(crate) use self::node_file::beside_corosync;
@@ -79,7 +80,8 @@ fn begin(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<(), Failu
     let deadline = Instant::now() + JOIN_TIME;
     while Instant::now() < deadline
         && !cluster.client().and_then(|mut it| {
-            Ok(it.state(None)?.standing == "settled" && it.quorum()?.nodes.iter().all(|it| it.member))
+            Ok(StoreState::of(&it.state(None)?.standing) == StoreState::Settled
+                && it.quorum()?.nodes.iter().all(|it| it.member))
         })?
     {
         std::thread::sleep(POLL);

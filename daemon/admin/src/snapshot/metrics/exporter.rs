@@ -157,15 +157,15 @@ fn resources(snapshot: &ClusterSnapshot, out: &mut SampleWriter<'_>) {
             Unknown => continue,
             // Pacemaker lists a stopped resource once, without a node.
             Stopped if !node.is_empty() && resource.instances.len() > 1 => continue,
-            Stopped => "stopped",
+            Stopped => Stopped,
             Failed if instance.next.is_none() && resource.instances.iter().any(|it| it.node.is_none()) => {
-                "stopped"
+                Stopped
             }
-            Started | Failed | Failing | Gated | Lost => "started",
-            Promoted | Unpromoted | Migrating => instance.state.name(),
+            Started | Failed | Failing | Gated | Lost => Started,
+            Promoted | Unpromoted | Migrating => instance.state,
         };
         let statuses = [
-            ("active", role != "stopped"),
+            ("active", role != Stopped),
             ("orphaned", resource.orphaned),
             ("blocked", instance.state == Lost),
             ("failed", matches!(instance.state, Failed | Failing | Gated)),
@@ -175,7 +175,7 @@ fn resources(snapshot: &ClusterSnapshot, out: &mut SampleWriter<'_>) {
         let node = if instance.state == Stopped { "" } else { node };
         for (status, is_so) in statuses {
             out.count(
-                &[&node, &name, &role, &!resource.unmanaged, &status, &resource.agent, &group, &clone],
+                &[&node, &name, &role.name(), &!resource.unmanaged, &status, &resource.agent, &group, &clone],
                 is_so,
             );
         }

@@ -4,8 +4,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringbeat_adapters::legacy::{START_REASON, STOP_PROPERTY, pending_stop};
+use ringbeat_admin::states::{FailoverPhase, StoreState};
 use ringbeat_control::admin::{Operation, OperationState};
-use ringbeat_control::{FailoverReport, QuorumReport, StateReport};
+use ringbeat_control::{QuorumReport, StateReport};
 use serde_json::Value;
 
 use super::NodeSelection;
@@ -66,7 +67,7 @@ fn advance(shell: &mut NodeShell, names: &[String]) -> Result<Option<String>, Se
         return Ok(Some(format!("{} has not joined", node.name)));
     }
     let store: StateReport = ask(shell, "config history")?;
-    if store.standing != "settled" {
+    if StoreState::of(&store.standing) != StoreState::Settled {
         check_store(shell)?;
         return Ok(Some(format!("the configuration store is {}", store.standing)));
     }
@@ -81,7 +82,8 @@ fn advance(shell: &mut NodeShell, names: &[String]) -> Result<Option<String>, Se
         _ => {}
     }
     let overview: Value = ask(shell, "resources")?;
-    let is_idle = matches!(overview["standing"].as_str(), Some("idle" | "empty" | FailoverReport::UNSEEN))
+    let phase = FailoverPhase::of(overview["standing"].as_str().unwrap_or_default());
+    let is_idle = (phase.is_settled() || phase == FailoverPhase::Witness)
         && overview["version"].as_str() == store.version.as_deref();
     Ok((!is_idle).then(|| "the cluster still has pending actions".to_owned()))
 }

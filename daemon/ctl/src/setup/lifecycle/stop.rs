@@ -4,7 +4,7 @@ use ringbeat_adapters::legacy::{STOP_PROPERTY, STOP_REASON};
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::span::Span;
 use ringbeat_control::admin::{Operation, OperationCause, OperationState};
-use ringbeat_control::{QuorumReport, StateReport};
+use ringbeat_control::{InstanceState, QuorumReport, StateReport};
 use ringbeat_core::policy::desired::NoQuorumPolicy;
 use ringbeat_core::policy::{Plan, Task};
 use serde::Deserialize;
@@ -121,13 +121,14 @@ fn check_managed(shell: &mut NodeShell, leaving: &[String]) -> Result<(), SetupE
         return Ok(());
     };
     let index = ResourceIndex::new(&desired);
-    let lines = list.resources.iter().filter(|row| row.state != "stopped").filter_map(|row| {
-        let node = row.node.as_ref().filter(|node| leaving.contains(node))?;
-        let is_maintained = desired.cluster.maintenance_mode
-            || desired.nodes.iter().any(|it| it.name == *node && it.maintenance);
-        (is_maintained || index.is_unmanaged(row.resource.split(':').next()?))
-            .then(|| format!("{} on {node}\n", row.resource))
-    });
+    let lines =
+        list.resources.iter().filter(|row| row.state != InstanceState::Stopped.name()).filter_map(|row| {
+            let node = row.node.as_ref().filter(|node| leaving.contains(node))?;
+            let is_maintained = desired.cluster.maintenance_mode
+                || desired.nodes.iter().any(|it| it.name == *node && it.maintenance);
+            (is_maintained || index.is_unmanaged(row.resource.split(':').next()?))
+                .then(|| format!("{} on {node}\n", row.resource))
+        });
     let lines: String = lines.collect();
     let help = "nothing was changed; end the maintenance or manage them again, or add --force";
     let error = SetupError::new(ErrorKind::Refused, "unmanaged resources would keep running", help);
@@ -184,7 +185,7 @@ fn stop_by_property(shell: &mut NodeShell, wait: Span) -> Result<(), SetupError>
         return Err(shell.error(task).quoting(&set.stderr));
     }
     let rows = ask::<ResourceList>(shell, "resources")?.resources;
-    let active = rows.into_iter().filter(|row| row.state != "stopped");
+    let active = rows.into_iter().filter(|row| row.state != InstanceState::Stopped.name());
     let lines: String = active
         .filter_map(|row| Some(format!("{} is {} on {}: {}\n", row.resource, row.state, row.node?, row.why)))
         .collect();

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringbeat_admin::states::StoreState;
 use ringbeat_config::{CONFIG_PATH, Config};
 use ringbeat_control::{QuorumReport, ReloadReport, code};
 use serde::Deserialize;
@@ -25,7 +26,7 @@ pub(super) struct NodeRow {
 }
 
 #[derive(Deserialize)]
-struct StoreState {
+struct StoreAnswer {
     standing: String,
     value: Option<String>,
 }
@@ -84,7 +85,7 @@ impl Member {
     }
 
     pub(super) fn has_fence_devices(&mut self) -> Result<bool, SetupError> {
-        let store: StoreState = ask(&mut self.shell, "config show")?;
+        let store: StoreAnswer = ask(&mut self.shell, "config show")?;
         let desired = crate::desired::parse_stored(&store.value.unwrap_or_default());
         Ok(desired.is_ok_and(|desired| !desired.fence_devices.is_empty()))
     }
@@ -108,8 +109,8 @@ impl Member {
 
     /// The state of the configuration store, unless it accepts changes.
     pub(super) fn unsettled_store(&mut self) -> Result<Option<String>, SetupError> {
-        let store: StoreState = ask(&mut self.shell, "config show")?;
-        Ok(Some(store.standing).filter(|standing| standing != "settled"))
+        let store: StoreAnswer = ask(&mut self.shell, "config show")?;
+        Ok(Some(store.standing).filter(|standing| StoreState::of(standing) != StoreState::Settled))
     }
 }
 

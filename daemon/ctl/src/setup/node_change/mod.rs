@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringbeat_config::{CONFIG_PATH, Config, KeyChange};
-use ringbeat_control::{ChangedKey, QuorumReport, ReloadReport};
+use ringbeat_control::{ChangedKey, MemberState, QuorumReport, ReloadReport};
 use ringbeat_core::node::admin::{self, HostAction, HostStep, LeaverError};
 use ringbeat_core::slots::bits;
 use serde::Serialize;
@@ -91,9 +91,12 @@ pub(crate) fn run(output: Output, verb: &NodeChangeVerb) -> Result<Exit, Failure
     }
     let nodes = change.next.nodes().iter().map(|node| node.name().to_owned()).collect();
     let report = ChangeReport { outcome: if request.common.check { "planned" } else { "done" }, nodes, plan };
-    output.value(&report, |report, _| match report.outcome {
-        "planned" => "Nothing was changed (--check).\n".to_owned(),
-        _ => format!("Cluster {} now has the nodes {}.\n", report.plan.cluster, report.nodes.join(", ")),
+    output.value(&report, |report, _| {
+        if request.common.check {
+            "Nothing was changed (--check).\n".to_owned()
+        } else {
+            format!("Cluster {} now has the nodes {}.\n", report.plan.cluster, report.nodes.join(", "))
+        }
     })?;
     Ok(Exit::Fine)
 }
@@ -392,7 +395,7 @@ fn check_leaver(own: &mut Member, name: &str, may_run: bool) -> Result<(), Setup
     let Some(row) = rows.iter().find(|row| row.name == name) else { return Ok(()) };
     match admin::check_leaver(
         row.flags.iter().any(|flag| flag == "maintenance"),
-        row.state == "offline",
+        row.state == MemberState::Offline.name(),
         may_run,
     ) {
         Err(LeaverError::InMaintenance) => Err(refusal(
