@@ -26,5 +26,6 @@ pub mod span;
 pub mod states;
 pub mod stored;
 pub mod validate;
+pub mod view;
 pub mod warnings;
 pub mod why;

@@ -123,9 +123,11 @@ pub(crate) fn set(
 /// Prints them, the lasting ones first.
 pub(crate) fn list(cluster: &Cluster<'_>, node: Option<&str>) -> Result<Exit, Failure> {
     let node = node.map(|node| known(cluster, node)).transpose()?;
-    let (status, desired) = (cluster.seen()?, cluster.desired()?);
+    let view = cluster.view()?;
+    view.refuse_witness()?;
+    let desired = view.desired()?;
     let lasting = desired.nodes.iter().map(|node| (&node.name, &node.attributes, false));
-    let known = || status.iter().flat_map(|status| &status.nodes);
+    let known = || view.status.iter().flat_map(|status| &status.nodes);
     // What agents have written down for good stands in no file.
     let notes = known().map(|node| (&node.name, &node.notes, false));
     let others = known().map(|node| (&node.name, &node.attributes, true));

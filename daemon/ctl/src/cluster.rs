@@ -1,17 +1,21 @@
 //! The cluster as this node's daemon tells it, for verbs that look at it and change it.
 
 use std::path::Path;
+use std::time::Duration;
 
-use ringbeat_control::{Client, ClientError, DetailedFailoverReport, FailoverReport};
+use ringbeat_admin::view::{ClusterView, ViewSource};
+use ringbeat_control::{Client, ClientError, DetailedFailoverReport};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::status::NodeState;
 use serde::de::Error;
 
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::stale::Stale;
-use crate::{desired, node_config};
+use crate::stale::{Stale, read_stale};
+use crate::{desired, node_config, poll};
+
+/// Each poll may cost the daemon a plan.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Where the cluster is asked, and where the answer goes.
 #[derive(Clone, Copy, Debug)]
@@ -38,70 +42,61 @@ impl Cluster<'_> {
         Ok(node_config::load(self.config)?.own().name().to_owned())
     }
 
-    /// The desired state as it is, faults and all: nodes may have gone since somebody checked it.
+    /// The stored configuration, not validated. A command that also needs the status takes both from [`Self::view`].
     pub(crate) fn desired(&self) -> Result<Desired, Failure> {
         let (text, _) = desired::current(self.socket)?;
         desired::parse_stored(&text)
     }
 
-    /// Like [`Self::present`]. Also changes a configuration as the planner sees it during operations, and warns of those.
-    pub(crate) fn present_for(
+    /// The configuration, status and operations of one version.
+    pub(crate) fn view(&self) -> Result<ClusterView, Failure> {
+        ClusterView::read(&mut DaemonSource(self.client()?))
+    }
+
+    /// Polls until `is_done` accepts a view. Returns whether that happened in time, and the last view.
+    pub(crate) fn wait_until(
         &self,
-        desired: &mut Desired,
-    ) -> Result<(FailoverReport, Option<Status>), Failure> {
-        let answer = self.client()?.detailed_failover()?;
-        for operation in answer.operations.iter().filter(|it| it.holds_resources) {
+        timeout: Duration,
+        mut is_done: impl FnMut(&ClusterView) -> Result<bool, Failure>,
+    ) -> Result<(bool, ClusterView), Failure> {
+        let mut source = DaemonSource(self.client()?);
+        let mut view = ClusterView::default();
+        let is_in_time = poll::until(timeout, POLL_INTERVAL, || {
+            view.refresh(&mut source)?;
+            is_done(&view)
+        })?;
+        Ok((is_in_time, view))
+    }
+
+    /// Changes a configuration as the planner sees it during the view's operations, and warns of those.
+    pub(crate) fn apply_operations(&self, view: &ClusterView, desired: &mut Desired) {
+        for operation in view.operations.iter().filter(|operation| operation.holds_resources) {
             ringbeat_adapters::operations::overlay(operation, desired);
             if self.output.is_text() {
                 self.output.warn(&operation.line());
             }
         }
-        self.present_in(answer)
-    }
-
-    /// What runs where, as the daemon tells it and as the planner reads it; none while that is not known.
-    pub(crate) fn present(&self) -> Result<(FailoverReport, Option<Status>), Failure> {
-        self.present_in(self.client()?.detailed_failover()?)
-    }
-
-    fn present_in(
-        &self,
-        answer: DetailedFailoverReport,
-    ) -> Result<(FailoverReport, Option<Status>), Failure> {
-        let (mut status, report) = (status_of(&answer)?, answer.report);
-        // Without a committed configuration the daemon's status is blank, and says nothing of absent nodes.
-        if let Some(status) = status.as_mut().filter(|_| report.version.is_none())
-            && let Some(stale) = self.stale()?
-        {
-            status.quorate = stale != Stale::NoQuorum;
-            let absent = status.nodes.iter_mut().filter(|node| node.state == NodeState::Offline);
-            absent.for_each(|node| node.state = NodeState::Unseen);
-        }
-        Ok((report, status))
-    }
-
-    /// What is true now, if that is known yet. A witness will never know, and that must not look like nothing.
-    pub(crate) fn seen(&self) -> Result<Option<Status>, Failure> {
-        match self.present()? {
-            (report, _) if report.standing == FailoverReport::UNSEEN => {
-                Err(Failure::NotKnownYet { standing: report.standing })
-            }
-            (_, status) => Ok(status),
-        }
-    }
-
-    /// The report and what is true, where nothing can be said without that.
-    pub(crate) fn known_present(&self) -> Result<(FailoverReport, Status), Failure> {
-        match self.present()? {
-            (report, Some(status)) => Ok((report, status)),
-            (report, None) => Err(Failure::NotKnownYet { standing: report.standing }),
-        }
     }
 }
 
-/// What is true by a report; none while members have still to say what they run.
-pub(crate) fn status_of(answer: &DetailedFailoverReport) -> Result<Option<Status>, Failure> {
-    let status = ringbeat_adapters::released_status::read(answer);
-    let source = |error: toml::de::Error| serde_json::Error::custom(error.message());
-    Ok(status.map_err(|error| ClientError::NotUnderstood { source: source(error) })?)
+struct DaemonSource(Client);
+
+impl ViewSource for DaemonSource {
+    type Error = Failure;
+
+    fn failover(&mut self) -> Result<(DetailedFailoverReport, Option<Status>), Failure> {
+        let answer = self.0.detailed_failover()?;
+        let status = ringbeat_adapters::released_status::read(&answer).map_err(|error| {
+            ClientError::NotUnderstood { source: serde_json::Error::custom(error.message()) }
+        })?;
+        Ok((answer, status))
+    }
+
+    fn configuration(&mut self) -> Result<(String, Option<String>), Failure> {
+        desired::current_of(&mut self.0)
+    }
+
+    fn stale(&mut self) -> Result<Option<Stale>, Failure> {
+        read_stale(&mut self.0)
+    }
 }

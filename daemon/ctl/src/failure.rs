@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::states::FailoverPhase;
+use ringbeat_admin::view::ViewError;
 use ringbeat_client::Error as Cpg;
 use ringbeat_config::{ConfigError, KeyError};
 use ringbeat_control::{ClientError, ErrorReply, code};
@@ -13,6 +14,7 @@ use ringbeat_import::ImportError;
 use serde::Serialize;
 use thiserror::Error;
 
+use crate::desired::{STORED, invalid};
 use crate::exit::Exit;
 use crate::setup::SetupError;
 
@@ -262,6 +264,15 @@ impl From<EditError> for Failure {
         match error {
             EditError::NoSuchResource { name, nearest } => Self::NoSuchResource { name, nearest },
             EditError::Refused { what, help } => Self::Wish { what, help },
+        }
+    }
+}
+
+impl From<ViewError> for Failure {
+    fn from(error: ViewError) -> Self {
+        match error {
+            ViewError::Unreadable(error) => invalid(STORED)(error),
+            ViewError::StatusUnknown { phase } => Self::NotKnownYet { standing: phase },
         }
     }
 }

@@ -142,7 +142,7 @@ fn confirm(cluster: &Cluster<'_>, node: &str, is_off: bool) -> Result<(), Failur
         return confirmed(node, cluster.output.ask(&question)?.as_deref());
     }
     // Whatever the daemon cannot say now is no reason not to fence.
-    let status = cluster.present().ok().and_then(|(_, status)| status);
+    let status = cluster.view().ok().and_then(|view| view.status);
     let there = match &status {
         None => "its resources are unknown".to_owned(),
         Some(status) => {

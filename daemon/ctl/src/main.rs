@@ -42,6 +42,7 @@ mod node_config;
 mod operation;
 mod output;
 mod overview;
+mod poll;
 mod property;
 mod recover;
 #[cfg(test)]

@@ -136,9 +136,11 @@ pub(crate) fn known(cluster: &Cluster<'_>, name: &str) -> Result<String, Failure
 }
 
 fn list(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
-    let (desired, (_, status)) = (cluster.desired()?, cluster.known_present()?);
+    let view = cluster.view()?;
+    let desired = view.desired()?;
+    let status = view.known_status()?;
     let builds = cluster.client()?.builds()?;
-    cluster.output.value(nodes(&desired, &status, &builds).as_slice(), text)?;
+    cluster.output.value(nodes(desired, status, &builds).as_slice(), text)?;
     cluster.end_listing()
 }
 

@@ -254,9 +254,10 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
 
 /// The cluster's resources on one page; whether all run as they should is the exit code.
 fn list(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
-    let mut desired = cluster.desired()?;
-    let (report, status) = cluster.present_for(&mut desired)?;
-    let overview = Overview::new(&desired, report, status.as_ref(), cluster.stale()?.as_ref());
+    let view = cluster.view()?;
+    let mut desired = view.desired()?.clone();
+    cluster.apply_operations(&view, &mut desired);
+    let overview = Overview::new(&desired, view.report, view.status.as_ref(), cluster.stale()?.as_ref());
     cluster.output.value(&overview, render::overview)?;
     Ok(if overview.is_well() { Exit::Fine } else { Exit::NotAsWanted })
 }
@@ -276,12 +277,14 @@ struct Shown {
 }
 
 fn show(cluster: &Cluster<'_>, name: &str) -> Result<Exit, Failure> {
-    let (status, mut desired, stale) = (cluster.seen()?, cluster.desired()?, cluster.stale()?);
-    let (text, _) = crate::desired::current(cluster.socket)?;
-    let mut draft = Draft::parse(&text).map_err(invalid(STORED))?;
+    let view = cluster.view()?;
+    view.refuse_witness()?;
+    let mut desired = view.desired()?.clone();
+    let stale = cluster.stale()?;
+    let mut draft = Draft::parse(view.text()).map_err(invalid(STORED))?;
     let list = draft.list_of(name).ok_or_else(|| Failure::no_such_resource(name, &draft.names()))?;
-    let (report, _) = cluster.present_for(&mut desired)?;
-    let overview = Overview::new(&desired, report, status.as_ref(), stale.as_ref());
+    cluster.apply_operations(&view, &mut desired);
+    let overview = Overview::new(&desired, view.report, view.status.as_ref(), stale.as_ref());
     let Overview { resources: mut places, mut failed_actions, .. } = overview;
     places.retain(|row| row.is_of(name));
     failed_actions.retain(|failure| places.iter().any(|row| row.has_failed_by(failure)));
@@ -388,9 +391,11 @@ fn cleanup(
         None => drop(cluster.client()?.cleanup(None, node)?),
         Some(name) => {
             // What is not configured any more may have failed too.
-            let ((_, status), desired) = (cluster.known_present()?, cluster.desired()?);
+            let view = cluster.view()?;
+            let status = view.known_status()?;
+            let desired = view.desired()?;
             let mut own: Vec<String> =
-                rows(&desired, &status).iter().filter(|row| row.is_of(name)).map(Row::own).collect();
+                rows(desired, status).iter().filter(|row| row.is_of(name)).map(Row::own).collect();
             own.dedup();
             if own.is_empty() {
                 return Err(Failure::no_such_resource(name, desired.resources.iter().map(|it| &it.name)));

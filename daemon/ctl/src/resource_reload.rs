@@ -35,8 +35,10 @@ struct ReloadResult {
 
 pub(crate) fn run(cluster: &Cluster<'_>, options: &ReloadOptions) -> Result<Exit, Failure> {
     let ReloadOptions { name, node, signal } = options;
-    let ((_, status), desired) = (cluster.known_present()?, cluster.desired()?);
-    let mut rows = rows(&desired, &status);
+    let view = cluster.view()?;
+    let status = view.known_status()?;
+    let desired = view.desired()?;
+    let mut rows = rows(desired, status);
     rows.retain(|row| row.is_of(name));
     if rows.is_empty() {
         return Err(Failure::no_such_resource(name, desired.resources.iter().map(|it| &it.name)));

@@ -1,6 +1,7 @@
 //! Whether this node's knowledge of the cluster can be current, and how a command marks it if not.
 
 pub(crate) use ringbeat_admin::overview::{Stale, unconfirmed_version};
+use ringbeat_control::Client;
 
 use crate::cluster::Cluster;
 use crate::exit::Exit;
@@ -9,11 +10,7 @@ use crate::failure::Failure;
 impl Cluster<'_> {
     /// None: what this node knows is current.
     pub(crate) fn stale(&self) -> Result<Option<Stale>, Failure> {
-        let mut client = self.client()?;
-        if !client.quorum()?.quorate {
-            return Ok(Some(Stale::NoQuorum));
-        }
-        Ok(Stale::of(true, &client.state(None)?))
+        read_stale(&mut self.client()?)
     }
 
     /// Ends a command that has printed the cluster's state: with a warning and an exit code other than 0 if that may be out of date.
@@ -31,4 +28,12 @@ impl Cluster<'_> {
             }
         })
     }
+}
+
+/// Like [`Cluster::stale`], on an open connection.
+pub(crate) fn read_stale(client: &mut Client) -> Result<Option<Stale>, Failure> {
+    if !client.quorum()?.quorate {
+        return Ok(Some(Stale::NoQuorum));
+    }
+    Ok(Stale::of(true, &client.state(None)?))
 }

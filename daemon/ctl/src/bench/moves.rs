@@ -55,14 +55,16 @@ pub(super) struct Subject<'a> {
     is_promoted: bool,
     timeout: Duration,
     /// The version of its last change. The newest version will not do: a recorded failure adds one that is never carried out.
-    committed: RefCell<Vec<u64>>,
+    committed: RefCell<Option<String>>,
 }
 
 impl<'a> Subject<'a> {
     /// Refuses unless the cluster is idle and the resource runs well on exactly one node.
     pub(super) fn find(cluster: Cluster<'a>, name: &str, timeout: Duration) -> Result<Self, Failure> {
-        let ((report, status), desired) = (cluster.known_present()?, cluster.desired()?);
-        let own: Vec<Row> = rows(&desired, &status).into_iter().filter(|row| row.is_of(name)).collect();
+        let view = cluster.view()?;
+        let status = view.known_status()?;
+        let desired = view.desired()?;
+        let own: Vec<Row> = rows(desired, status).into_iter().filter(|row| row.is_of(name)).collect();
         if own.is_empty() {
             let known =
                 desired.resources.iter().map(|it| &it.name).chain(desired.groups.iter().map(|it| &it.name));
@@ -71,11 +73,8 @@ impl<'a> Subject<'a> {
         if desired.migration.is_some() {
             return Err(refusal("another engine runs the resources", "see `ringbeat cluster trial`"));
         }
-        refuse_second_benchmark(&desired, now())?;
-        if !status.quorate
-            || FailoverPhase::of(&report.standing) != FailoverPhase::Idle
-            || own.iter().any(|row| !row.is_well)
-        {
+        refuse_second_benchmark(desired, now())?;
+        if !status.quorate || view.phase() != FailoverPhase::Idle || own.iter().any(|row| !row.is_well) {
             let what = format!("{name} is not running normally, or the cluster is busy or has no quorum");
             return Err(refusal(what, "`ringbeat resources` shows why"));
         }
@@ -90,7 +89,9 @@ impl<'a> Subject<'a> {
 
     /// What the first move would do. Refuses if that leaves a resource without a node, or moves nothing.
     pub(super) fn preview(&self) -> Result<Outlook, Failure> {
-        let ((_, status), mut desired) = (self.cluster.known_present()?, self.cluster.desired()?);
+        let view = self.cluster.view()?;
+        let status = view.known_status()?;
+        let mut desired = view.desired()?.clone();
         desired.locations.retain(|it| it.name != BAN && it.name != PIN);
         desired.locations.push(Location {
             name: BAN.to_owned(),
@@ -100,7 +101,7 @@ impl<'a> Subject<'a> {
             role: self.is_promoted.then_some(Role::Promoted),
             ..Location::default()
         });
-        let (outlook, name) = (Outlook::new(&desired, &status), &self.name);
+        let (outlook, name) = (Outlook::new(&desired, status), &self.name);
         let help = format!("`ringbeat explain {name}` shows where it may run; nothing was changed");
         if let Some(stranded) = outlook.stranded.first() {
             let what = format!(
@@ -174,7 +175,7 @@ impl<'a> Subject<'a> {
         let manner = Manner { yes: true, ..Manner::default() };
         let change = Change { cluster: self.cluster, manner: &manner, words, about: Vec::new() };
         if let Some(version) = change.commit(|draft, ground| self.edit(draft, ground, step))?.version {
-            self.committed.replace(version_numbers(&version));
+            self.committed.replace(Some(version));
         }
         Ok(())
     }
@@ -238,15 +239,11 @@ impl<'a> Subject<'a> {
     }
 
     fn own_rows(&self) -> Result<(bool, Vec<Row>), Failure> {
-        let desired = self.cluster.desired()?;
-        let (report, status) = self.cluster.known_present()?;
-        let own = rows(&desired, &status).into_iter().filter(|row| row.is_of(&self.name)).collect();
-        let carried_out = report.version.as_deref().map(version_numbers).unwrap_or_default();
-        Ok((
-            FailoverPhase::of(&report.standing) == FailoverPhase::Idle
-                && carried_out >= *self.committed.borrow(),
-            own,
-        ))
+        let view = self.cluster.view()?;
+        let desired = view.desired()?;
+        let status = view.known_status()?;
+        let own = rows(desired, status).into_iter().filter(|row| row.is_of(&self.name)).collect();
+        Ok((view.phase() == FailoverPhase::Idle && view.has_loaded(self.committed.borrow().as_deref()), own))
     }
 }
 
@@ -262,11 +259,10 @@ pub(super) enum MoveStep {
 
 /// Every running resource with its node and state. Instances of a clone may swap their numbers, so those are left out.
 pub(super) fn placement(cluster: &Cluster<'_>) -> Result<Vec<(String, String, InstanceState)>, Failure> {
-    let ((_, status), desired) = (cluster.known_present()?, cluster.desired()?);
-    Ok(rows(&desired, &status)
-        .into_iter()
-        .filter_map(|row| Some((row.own(), row.node?, row.state)))
-        .collect())
+    let view = cluster.view()?;
+    let status = view.known_status()?;
+    let desired = view.desired()?;
+    Ok(rows(desired, status).into_iter().filter_map(|row| Some((row.own(), row.node?, row.state))).collect())
 }
 
 /// Whether a move was refused because the constraints belong to another benchmark.
@@ -286,11 +282,6 @@ fn refuse_second_benchmark(desired: &Desired, now: Moment) -> Result<(), EditErr
             ),
         })
     })
-}
-
-/// Later versions compare greater.
-fn version_numbers(version: &str) -> Vec<u64> {
-    version.split('.').map(|part| part.parse().unwrap_or_default()).collect()
 }
 
 /// The one node on which all of these run, or are promoted.

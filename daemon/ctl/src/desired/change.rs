@@ -19,12 +19,11 @@ use ringbeat_admin::replacement;
 use ringbeat_admin::span::Span;
 use ringbeat_admin::states::{FailoverPhase, StoreState};
 use ringbeat_admin::stored;
+use ringbeat_admin::view::ClusterView;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::text::printable;
-use ringbeat_control::{
-    Client, ClientError, DetailedFailoverReport, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code,
-};
+use ringbeat_control::{ClientError, FailedAction, REQUEST_BYTES_MAX, code};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
@@ -33,7 +32,7 @@ use serde::Serialize;
 use super::aim::{Aim, Obstacle};
 use super::{STORED, current, invalid, parse_edited, parse_stored, removal, survivor};
 use crate::advice;
-use crate::cluster::{Cluster, status_of};
+use crate::cluster::{Cluster, POLL_INTERVAL};
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
@@ -45,8 +44,6 @@ use crate::table::Screen;
 const TRIES_MAX: usize = 8;
 /// How long a validation waits for a daemon that has just started.
 const FIRST_VIEW_TIMEOUT: Duration = Duration::from_secs(3);
-/// Between two looks at what the cluster does.
-const LOOK: Duration = Duration::from_millis(200);
 /// What a refused text is called: nobody has it as a file.
 const NAME: &str = "the changed configuration";
 /// The steps that a terminal gets; more are only counted.
@@ -260,9 +257,10 @@ impl Change<'_> {
         if !check
             && self.manner.wait.is_some()
             && let Ok(report) = self.cluster.client()?.failover()
+            && FailoverPhase::of(&report.standing) == FailoverPhase::Witness
         {
-            // Before anything is changed.
-            can_be_watched(&report)?;
+            // A witness could not wait for the result, so refuse before anything is changed.
+            return Err(Failure::NotKnownYet { standing: report.standing });
         }
         // What was there may be of another build, or have no form at all.
         let former = stored::parse(before).unwrap_or_default();
@@ -348,10 +346,13 @@ impl Change<'_> {
     /// The status that the coordinator will plan for once the change is made. A daemon that cannot say what runs is no reason to change
     /// nothing.
     fn status_after(&self, before: &Desired, after: &mut Desired) -> Result<Option<Status>, Failure> {
-        match self.cluster.present_for(after) {
-            Ok((report, mut status)) => {
-                status.iter_mut().for_each(|status| status.mark_changed((before, after), &report.reloadable));
-                Ok(status)
+        match self.cluster.view() {
+            Ok(mut view) => {
+                self.cluster.apply_operations(&view, after);
+                if let Some(status) = &mut view.status {
+                    status.mark_changed((before, after), &view.report.reloadable);
+                }
+                Ok(view.status)
             }
             Err(Failure::Client(ClientError::Refused(_))) => Ok(None),
             Err(failure) => Err(failure),
@@ -408,13 +409,15 @@ impl Outcome {
         about: &[String],
         aim: Aim<'_>,
     ) -> Result<Self, Failure> {
-        let (idle, answer) = wait(cluster, version, patience)?;
-        let (known, _) = current(cluster.socket)?;
-        let mut desired = parse_stored(&known)?;
-        answer.operations.iter().for_each(|it| ringbeat_adapters::operations::overlay(it, &mut desired));
-        let (status, report) = (status_of(&answer)?, answer.report);
-        let mut resources = status.as_ref().map(|status| rows(&desired, status)).unwrap_or_default();
-        let mut failed_actions = status.map(|it| failed_actions::current(&report, &it)).unwrap_or_default();
+        let (idle, view) = wait(cluster, version, patience)?;
+        let mut desired = view.desired()?.clone();
+        for operation in &view.operations {
+            ringbeat_adapters::operations::overlay(operation, &mut desired);
+        }
+        let status = view.status.as_ref();
+        let mut resources = status.map(|status| rows(&desired, status)).unwrap_or_default();
+        let mut failed_actions =
+            status.map(|status| failed_actions::current(&view.report, status)).unwrap_or_default();
         mark_failing(&mut resources, &failed_actions);
         resources.retain(|row| about.is_empty() || about.iter().any(|name| row.is_of(name)));
         let obstacles = aim.obstacles(&resources);
@@ -437,66 +440,50 @@ impl Outcome {
     }
 }
 
-/// Waits until the cluster has nothing left to do for a version, or a later one; false: not in time. With the last look at it.
+/// Waits until the cluster has nothing left to do for a version, or a later one; false: not in time. Also returns the last view.
 pub(crate) fn wait(
     cluster: &Cluster<'_>,
     version: Option<&str>,
     patience: Span,
-) -> Result<(bool, DetailedFailoverReport), Failure> {
-    let end = Instant::now() + patience.0;
-    let mut client = cluster.client()?;
+) -> Result<(bool, ClusterView), Failure> {
+    let mut timeout = patience.0;
     if version.is_none() {
-        // Nothing says that it has begun.
-        thread::sleep(LOOK);
+        // No version shows that the cluster has begun, so give it time to.
+        thread::sleep(POLL_INTERVAL);
+        timeout = timeout.saturating_sub(POLL_INTERVAL);
     }
-    let mut had_pending_tracks = false;
-    loop {
-        let answer = client.detailed_failover()?;
-        let report = &answer.report;
-        can_be_watched(report)?;
-        let is_carried_out = match (version, &report.version) {
-            (None, _) => true,
-            (Some(wanted), Some(there)) => numbers(there) >= numbers(wanted),
-            (Some(_), None) => false,
-        };
+    let mut awaited_tracks = false;
+    let result = cluster.wait_until(timeout, |view| {
+        view.refuse_witness()?;
         // Between the stop and the start of a restart, nothing is planned.
-        let is_restarting = answer.operations.iter().any(|it| it.holds_resources && it.resource.is_some());
-        let is_idle = is_carried_out && !is_restarting && FailoverPhase::of(&report.standing).is_settled();
-        // The plan follows the last result, so that takes one more round.
-        let has_pending_tracks = is_idle && has_pending_tracks(&mut client, &answer)?;
-        let is_idle =
-            is_idle && !std::mem::replace(&mut had_pending_tracks, has_pending_tracks) && !has_pending_tracks;
-        if is_idle || Instant::now() >= end {
-            cluster.output.progress("");
-            return Ok((is_idle, answer));
+        let is_restarting =
+            view.operations.iter().any(|operation| operation.holds_resources && operation.resource.is_some());
+        let is_idle = view.has_loaded(version) && !is_restarting && view.phase().is_settled();
+        let awaits_tracks = is_idle && has_pending_tracks(view);
+        // The plan follows the last result of a track, so that takes one more round.
+        let is_done = is_idle && !awaits_tracks && !awaited_tracks;
+        if is_idle {
+            awaited_tracks = awaits_tracks;
         }
-        let doing = if has_pending_tracks { "waiting for tracked checks".to_owned() } else { doing(&answer) };
-        cluster.output.progress(&doing);
-        thread::sleep(LOOK);
-    }
+        if awaits_tracks {
+            cluster.output.progress("waiting for tracked checks");
+        } else if !is_done {
+            cluster.output.progress(&doing(view));
+        }
+        Ok(is_done)
+    })?;
+    cluster.output.progress("");
+    Ok(result)
 }
 
-fn has_pending_tracks(client: &mut Client, answer: &DetailedFailoverReport) -> Result<bool, Failure> {
-    let Some(status) = status_of(answer)? else { return Ok(false) };
-    let Ok(desired) = parse_stored(&super::current_of(client)?.0) else { return Ok(false) };
-    Ok(desired.tracks.iter().any(|track| status.nodes.iter().any(|node| track.is_pending_on(node))))
-}
-
-fn can_be_watched(report: &FailoverReport) -> Result<(), Failure> {
-    if FailoverPhase::of(&report.standing) == FailoverPhase::Witness {
-        return Err(Failure::NotKnownYet { standing: report.standing.clone() });
-    }
-    Ok(())
-}
-
-/// A version's epoch, node and number: later ones are greater.
-fn numbers(version: &str) -> Vec<u64> {
-    version.split('.').map(|part| part.parse().unwrap_or_default()).collect()
+fn has_pending_tracks(view: &ClusterView) -> bool {
+    let (Some(status), Ok(desired)) = (&view.status, view.desired()) else { return false };
+    desired.tracks.iter().any(|track| status.nodes.iter().any(|node| track.is_pending_on(node)))
 }
 
 /// What is going on, on one line.
-fn doing(answer: &DetailedFailoverReport) -> String {
-    let (status, report) = (status_of(answer).ok().flatten(), &answer.report);
+fn doing(view: &ClusterView) -> String {
+    let ClusterView { status, report, .. } = view;
     let acts: Vec<String> = status
         .iter()
         .flat_map(|status| &status.instances)
@@ -567,19 +554,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_versions_are_greater() {
-        for (earlier, later) in [("7.1.9", "7.1.10"), ("7.3.2", "12.1.1"), ("7.1.1", "7.2.1")] {
-            assert!(numbers(earlier) < numbers(later), "{earlier} {later}");
-        }
-    }
-
-    #[test]
     fn the_progress_says_who_does_what() {
         let status = "[[node]]\nname = \"n1\"\n[[instance]]\nresource = \"web\"\nnode = \"n1\"\nin_flight = \"stop\"\n";
-        let mut answer = DetailedFailoverReport::default();
-        answer.report.standing = "working".to_owned();
-        assert_eq!(doing(&answer), "working");
-        answer.report.status = Some(status.to_owned());
-        assert_eq!(doing(&answer), "working: stop web on n1");
+        let mut view = ClusterView::default();
+        view.report.standing = "working".to_owned();
+        assert_eq!(doing(&view), "working");
+        view.status = Some(toml::from_str(status).expect("a status"));
+        assert_eq!(doing(&view), "working: stop web on n1");
     }
 }

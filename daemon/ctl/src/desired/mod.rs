@@ -144,7 +144,7 @@ pub(crate) fn current(socket: &Path) -> Result<(String, Option<String>), Failure
 }
 
 /// The same on a connection that is open.
-fn current_of(client: &mut Client) -> Result<(String, Option<String>), Failure> {
+pub(crate) fn current_of(client: &mut Client) -> Result<(String, Option<String>), Failure> {
     let mut report = client.state(None)?;
     if let Some(version) = unconfirmed_version(&report) {
         report = client.state(Some(version))?;

@@ -53,9 +53,12 @@ pub(crate) fn run(
 
 /// Stops resources while their order is still configured. Returns the exit code if some still run.
 fn stop(change: &Change<'_>, name: &str) -> Result<Option<Exit>, Failure> {
-    let (cluster, mut desired) = (&change.cluster, change.cluster.desired()?);
-    let (names, (_, status)) = (desired.primitives_of(name), cluster.present_for(&mut desired)?);
-    let mut running = removed_running(&desired, &Desired::default(), status.as_ref());
+    let cluster = &change.cluster;
+    let view = cluster.view()?;
+    let mut desired = view.desired()?.clone();
+    let names = desired.primitives_of(name);
+    cluster.apply_operations(&view, &mut desired);
+    let mut running = removed_running(&desired, &Desired::default(), view.status.as_ref());
     running.retain(|it| names.contains(it));
     if running.is_empty() {
         return Ok(None);

@@ -59,27 +59,30 @@ struct DrillReport {
 }
 
 pub(crate) fn run(cluster: Cluster<'_>, options: &DrillOptions) -> Result<Exit, Failure> {
-    let (desired, (present, status)) = (cluster.desired()?, cluster.known_present()?);
+    let view = cluster.view()?;
+    let desired = view.desired()?;
+    let status = view.known_status()?;
     if desired.migration.is_some() {
         return Err(refusal("another engine runs the resources", "run `ringbeat cluster takeover` first"));
-    } else if !status.quorate || FailoverPhase::of(&present.standing) == FailoverPhase::Apart {
+    } else if !status.quorate || view.phase() == FailoverPhase::Apart {
         return Err(refusal("the cluster has no quorum", "see `ringbeat mon`"));
     }
-    let mut report =
-        DrillReport { steps: plan(&cluster, &desired, &status, options)?, displaced: Vec::new() };
+    let mut report = DrillReport { steps: plan(&cluster, desired, status, options)?, displaced: Vec::new() };
     let is_possible = report.steps.iter().any(|it| it.result == StepResult::Planned);
     if options.check || !is_possible {
         cluster.output.value(&report, |it, _| it.preview() + "Nothing was changed.\n")?;
         return Ok(if is_possible { Exit::Fine } else { Exit::NotAsWanted });
     }
     cluster.output.confirm(&report.preview(), options.yes)?;
-    let (is_interrupted, before) = (catch_interrupts()?, holders(&desired, &cluster.known_present()?.1));
+    let is_interrupted = catch_interrupts()?;
+    let before = holders(desired, cluster.view()?.known_status()?);
     for step in report.steps.iter_mut().filter(|it| it.result == StepResult::Planned) {
         cluster.output.narrate(|_| one_line(&step.name()) + "\n");
-        if let Err(failure) = step.run(cluster, &desired, options.timeout.0, &is_interrupted) {
+        if let Err(failure) = step.run(cluster, desired, options.timeout.0, &is_interrupted) {
             (step.result, step.reason) = (StepResult::Failed, Some(failure.message()));
         }
-        let after = cluster.known_present().map(|it| holders(&desired, &it.1)).unwrap_or_default();
+        let status = cluster.view().ok().and_then(|view| view.status);
+        let after = status.map(|status| holders(desired, &status)).unwrap_or_default();
         report.displaced = before
             .iter()
             .filter(|(name, node)| after.get(*name) != Some(node))

@@ -108,7 +108,8 @@ impl DrillStep {
             report = cluster.follow(report, EVENT_DELAY, |_| ())?;
             // Only the holder has the events of a claim.
             if has_claim
-                && let Ok((_, Some(status))) = cluster.present()
+                && let Ok(view) = cluster.view()
+                && let Some(status) = view.status
                 && has_pending_claim(desired, &status)
             {
                 let holding = holders(desired, &status);
@@ -146,7 +147,8 @@ impl DrillStep {
 
     /// The number of healthy instances of each resource that the step restarts.
     fn running_dependents(&self, cluster: &Cluster<'_>) -> Result<BTreeMap<String, usize>, Failure> {
-        let (_, status) = cluster.known_present()?;
+        let view = cluster.view()?;
+        let status = view.known_status()?;
         let healthy = || status.instances.iter().filter(|it| it.role.is_active() && it.failed.is_none());
         Ok(self
             .restarted

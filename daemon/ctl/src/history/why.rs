@@ -110,7 +110,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &WhyOptions) -> Result<(), Fai
             members,
         );
         // The events can be read while the daemon is down.
-        answer.successor = cluster.present().ok().and_then(|(mut report, _)| report.successors.remove(name));
+        answer.successor = cluster.view().ok().and_then(|mut view| view.report.successors.remove(name));
     }
     if answer.changes.is_empty() {
         answer.search(&HistoryQuery { node: Some(name.to_owned()), ..query }, &events, members);

@@ -214,11 +214,15 @@ impl Source {
     /// The desired state, without faults, what is true, and whether a file says what is true.
     fn load(&self, cluster: &Cluster<'_>) -> Result<(Desired, Status, bool), Failure> {
         let Some(file) = &self.file else {
-            let (text, _) = desired::current(cluster.socket)?;
-            let mut desired =
-                desired::parse_edited(&text, &text, "the cluster configuration", &cluster.nodes()?)?;
-            let (report, status) = cluster.present_for(&mut desired)?;
-            return Ok((desired, status.ok_or(Failure::NotKnownYet { standing: report.standing })?, false));
+            let view = cluster.view()?;
+            let mut desired = desired::parse_edited(
+                view.text(),
+                view.text(),
+                "the cluster configuration",
+                &cluster.nodes()?,
+            )?;
+            cluster.apply_operations(&view, &mut desired);
+            return Ok((desired, view.known_status()?.clone(), false));
         };
         if let Some(cib) = cib_file(file) {
             return load_cib(cluster.output, &cib);

@@ -94,20 +94,19 @@ fn begin(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<(), Failu
     cluster.output.narrate(|_| {
         "The trial has begun. Ringbeat touches no address, service or fence device.\n\n".to_owned()
     });
-    let (began, desired) = (Instant::now(), cluster.desired()?);
+    let began = Instant::now();
     wait(&cluster, applied.version.as_deref(), TIMEOUT)?;
-    while began.elapsed() < CHECK_TIME
-        || began.elapsed() < TIMEOUT.0
-            && cluster.known_present()?.1.nodes.iter().any(|it| awaits_checks(&desired, it))
-    {
-        std::thread::sleep(POLL);
-    }
+    std::thread::sleep(CHECK_TIME.saturating_sub(began.elapsed()));
+    cluster.wait_until(TIMEOUT.0.saturating_sub(began.elapsed()), |view| {
+        let desired = view.desired()?;
+        Ok(!view.known_status()?.nodes.iter().any(|node| awaits_checks(desired, node)))
+    })?;
     Ok(())
 }
 
 fn stop(cluster: Cluster<'_>) -> Result<Exit, Failure> {
     // After the way back, a node that has not yet forgotten a resource would stop it.
-    cluster.known_present()?;
+    cluster.view()?.known_status()?;
     let version = desired::current(cluster.socket)?.1;
     let committed = cluster.client()?.propose(version.as_deref(), &desired::author(), STOP_REASON, "")?;
     cluster.output.value(&committed, |_, _| {

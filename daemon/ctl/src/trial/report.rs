@@ -48,9 +48,12 @@ struct TrialResource {
 
 impl TrialReport {
     pub(super) fn new(cluster: &Cluster<'_>) -> Result<Self, Failure> {
-        let (desired, (_, status), mut client) =
-            (cluster.desired()?, cluster.known_present()?, cluster.client()?);
-        let (snapshot, (_, planned)) = (client.snapshot()?, settle(&desired, status.clone()));
+        let view = cluster.view()?;
+        let desired = view.desired()?;
+        let status = view.known_status()?;
+        let mut client = cluster.client()?;
+        let snapshot = client.snapshot()?;
+        let (_, planned) = settle(desired, status.clone());
         let mut names: Vec<&String> = desired.resources.iter().map(|it| &it.name).collect();
         status
             .instances
@@ -67,7 +70,7 @@ impl TrialReport {
                 .any(|it| it.name == *name && desired.whole(it).kind == Some(Kind::Service));
             TrialResource {
                 resource: name.clone(),
-                running: (!is_service).then(|| places(&status)),
+                running: (!is_service).then(|| places(status)),
                 planned: places(&planned),
             }
         });
@@ -87,7 +90,7 @@ impl TrialReport {
         Ok(Self {
             node: cluster.own()?,
             resources: resources.collect(),
-            actions: Outlook::new(&desired, &status).steps,
+            actions: Outlook::new(desired, status).steps,
             readiness: SnapshotDetails::fetch(&mut client)?.readiness,
             events,
             watched_s: snapshot.status.uptime_ms / 1000,

@@ -193,7 +193,8 @@ impl<'a> EngineExchange<'a> {
 
     /// Ringbeat has to find the resources as the other engine had them, and to leave them so.
     fn verify(&self) -> Result<(), Failure> {
-        let (report, status) = self.cluster.known_present()?;
+        let view = self.cluster.view()?;
+        let status = view.known_status()?;
         let running = |status: &Status| -> BTreeSet<String> {
             let active = status
                 .instances
@@ -209,16 +210,16 @@ impl<'a> EngineExchange<'a> {
             .filter(|it| self.hosts.names.contains(&it.name) && !status.is_online(&it.name));
         let mut faults: Vec<String> = lost.map(|it| format!("{} has left the cluster", it.name)).collect();
         faults.extend(
-            (&running(&self.state.status) - &running(&status)).iter().map(|it| format!("not found: {it}")),
+            (&running(&self.state.status) - &running(status)).iter().map(|it| format!("not found: {it}")),
         );
         if faults.is_empty() && !self.state.is_forced {
-            faults = self.state.disagreements(&status);
+            faults = self.state.disagreements(status);
         }
         if faults.is_empty() {
             return Ok(());
         }
         faults.extend(
-            current_failures(&report, &status)
+            current_failures(&view.report, status)
                 .iter()
                 .map(|it| format!("{} on {}: {}", it.resource, it.node, it.reason)),
         );

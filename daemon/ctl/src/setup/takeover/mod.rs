@@ -116,7 +116,8 @@ impl ClusterState {
         if absent.is_empty() && !wait(cluster, None, options.timeout)?.0 {
             return Err(refusal("the cluster has pending actions", "see `ringbeat mon`").into());
         }
-        let desired = cluster.desired()?;
+        let view = cluster.view()?;
+        let desired = view.desired()?.clone();
         let is_unfinished = desired.migration.is_some() && (options.undo || !desired.is_trial());
         if !(absent.is_empty() || is_unfinished && options.force) {
             let help = if is_unfinished {
@@ -126,7 +127,7 @@ impl ClusterState {
             };
             return Err(refusal(format!("{}: not a cluster member", short_list(absent)), help).into());
         }
-        let (_, status) = cluster.known_present()?;
+        let status = view.known_status()?.clone();
         let mut state =
             Self { holders: holders(&desired, &status), desired, status, absent, is_forced: options.force };
         let is_kept = |name: &String| {
