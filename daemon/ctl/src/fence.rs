@@ -4,8 +4,7 @@
 //! On a terminal the node's name has to be typed; a script says `--yes`. Deliberately not here: which devices, and in which order;
 //! the daemon knows that.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ringbeat_admin::span::Span;
@@ -13,15 +12,14 @@ use ringbeat_admin::states::{FencingOutcome, StoreState, is_pending};
 use ringbeat_control::{FailoverReport, FencingReport};
 use ringbeat_core::policy::desired::Moment;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, POLL_INTERVAL};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::node::known;
+use crate::poll;
 use crate::table::Column::Left;
 use crate::table::{Cell, Screen, Table, Tone};
 
-/// Between two looks at how it goes.
-const LOOK: Duration = Duration::from_millis(200);
 /// A word is known to all as soon as the ring has turned.
 const WORD_PATIENCE: Span = Span(Duration::from_secs(10));
 
@@ -90,19 +88,21 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FenceCase) -> Result<Exit, Failu
         if case.on { turned_on.cloned() } else { newest(report, &node, &known).cloned() }
     };
     let patience = case.wait.or(case.is_off.then_some(WORD_PATIENCE));
-    let end = patience.map(|patience| Instant::now() + patience.0);
-    while of(&report).is_none_or(|fencing| is_pending(&fencing)) {
-        if end.is_none_or(|end| Instant::now() >= end) {
-            break;
-        }
+    let has_ended = |report: &FailoverReport| of(report).is_some_and(|fencing| !is_pending(&fencing));
+    if let Some(Span(timeout)) = patience
+        && !has_ended(&report)
+    {
         let what = match (case.on, case.is_off) {
             (true, _) => "power-on requested",
             (_, true) => "confirmed as off",
             _ => "fencing requested",
         };
         cluster.output.progress(&format!("{node}: {what}"));
-        thread::sleep(LOOK);
-        report = cluster.client()?.failover()?;
+        // No view is read, because the result of a fencing must not depend on the store or the status.
+        poll::until::<Failure>(timeout, POLL_INTERVAL, || {
+            report = cluster.client()?.failover()?;
+            Ok(has_ended(&report))
+        })?;
     }
     cluster.output.progress("");
     let fencing: Vec<FencingReport> = of(&report).into_iter().collect();

@@ -1,7 +1,6 @@
 //! What the command does beside a daemon of 0.3.0 or earlier, which has no administrative operations.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_adapters::{legacy, members};
 use ringbeat_admin::edits;
@@ -14,6 +13,7 @@ use ringbeat_core::policy::desired::Role;
 use crate::desired::change::{Change, Manner, wait};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::poll;
 
 /// Asks all members, through a daemon of any release.
 pub(crate) fn ask_members(client: &mut Client, action: AdminAction) -> Result<InspectionReport, ClientError> {
@@ -68,11 +68,7 @@ pub(crate) fn recover(
         });
     }
     absent.iter().try_for_each(|node| client.confirm_off(node, reason).map(drop))?;
-    let (end, mut serving) = (Instant::now() + timeout, false);
-    while !serving && Instant::now() < end {
-        thread::sleep(Duration::from_millis(50));
-        serving =
-            client.quorum()?.quorate && StoreState::of(&client.state(None)?.standing) == StoreState::Settled;
-    }
-    Ok(serving)
+    poll::until(timeout, Duration::from_millis(50), || {
+        Ok(client.quorum()?.quorate && StoreState::of(&client.state(None)?.standing) == StoreState::Settled)
+    })
 }

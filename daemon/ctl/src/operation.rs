@@ -13,6 +13,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::poll;
 
 const POLL: Duration = Duration::from_millis(100);
 /// For a change of the membership to end.
@@ -29,16 +30,12 @@ pub(crate) trait OperationChannel {
 
     /// Repeats a request while the daemon is not ready for it.
     fn request(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, Self::Error> {
-        let deadline = Instant::now() + READY_TIMEOUT;
-        loop {
-            let report = self.send(action)?;
-            if report.as_ref().is_none_or(|it| it.cause != Some(OperationCause::NotReady))
-                || Instant::now() >= deadline
-            {
-                return Ok(report);
-            }
-            thread::sleep(POLL);
-        }
+        poll::retry_while(
+            READY_TIMEOUT,
+            POLL,
+            || self.send(action),
+            |answer| matches!(answer, Ok(Some(report)) if report.cause == Some(OperationCause::NotReady)),
+        )
     }
 
     /// Waits until it has ended or needs a host step, or until the timeout. `show` gets each new reason to wait.

@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::edits::Ground;
@@ -23,6 +23,7 @@ use crate::cluster::Cluster;
 use crate::desired::change::{Change, Manner, now};
 use crate::failure::Failure;
 use crate::overview::{Row, rows};
+use crate::poll;
 use crate::table::one_line;
 
 const BAN: &str = "bench-failover-ban";
@@ -156,13 +157,7 @@ impl<'a> Subject<'a> {
     }
 
     fn retry<T>(&self, attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
-        let end = Instant::now() + self.timeout;
-        loop {
-            match attempt() {
-                Err(_) if Instant::now() < end => sleep(8 * POLL),
-                result => return result,
-            }
-        }
+        poll::retry_while(self.timeout, 8 * POLL, attempt, Result::is_err)
     }
 
     fn commit(&self, step: MoveStep) -> Result<(), Failure> {
@@ -207,9 +202,13 @@ impl<'a> Subject<'a> {
 
     /// Waits until the cluster is idle with the resource at home, or elsewhere. Returns its node; none if cancelled.
     fn wait(&self, at_home: bool, is_cancelled: &dyn Fn() -> bool) -> Result<Option<String>, Failure> {
-        let end = Instant::now() + self.timeout;
         let mut down_polls = 0;
-        while !is_cancelled() {
+        let mut arrival = None;
+        let mut last_error = None;
+        let has_ended = poll::until(self.timeout, POLL, || {
+            if is_cancelled() {
+                return Ok(true);
+            }
             let seen = self.own_rows().map(|(is_idle, own)| (is_idle, sole_node(&own, self.is_promoted)));
             down_polls = if matches!(seen, Ok((true, None))) { down_polls + 1 } else { 0 };
             // Only the ban keeps it from its home node now.
@@ -217,19 +216,22 @@ impl<'a> Subject<'a> {
                 let what = format!("{} could not be started on another node", self.name);
                 return Err(refusal(what, "`ringbeat resources` shows the failures"));
             }
-            match seen.map(|(is_idle, node)| node.filter(|_| is_idle)) {
-                Ok(Some(node)) if (node == self.home) == at_home => return Ok(Some(node)),
-                _ if Instant::now() < end => sleep(POLL),
-                last => {
-                    last?;
-                    let way = if at_home { "back to" } else { "away from" };
-                    let what =
-                        format!("{} did not move {way} {} within {:?}", self.name, self.home, self.timeout);
-                    return Err(refusal(what, "`ringbeat resources` shows why; --timeout allows more time"));
-                }
+            if let Ok((true, Some(node))) = &seen
+                && (*node == self.home) == at_home
+            {
+                arrival = Some(node.clone());
             }
+            // The daemon may be restarting, so an error counts only at the timeout.
+            last_error = seen.err();
+            Ok(arrival.is_some())
+        })?;
+        if has_ended {
+            return Ok(arrival);
         }
-        Ok(None)
+        let way = if at_home { "back to" } else { "away from" };
+        let what = format!("{} did not move {way} {} within {:?}", self.name, self.home, self.timeout);
+        Err(last_error
+            .unwrap_or_else(|| refusal(what, "`ringbeat resources` shows why; --timeout allows more time")))
     }
 
     /// Its node, if the cluster has carried out the last change.

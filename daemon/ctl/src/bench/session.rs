@@ -1,7 +1,7 @@
 //! The client of a test session: which peers and links to test, and the polling of the daemon.
 
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use ringbeat_config::Profile;
@@ -14,6 +14,7 @@ use serde::Serialize;
 use super::refusal;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::poll;
 use crate::table::one_line;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -173,14 +174,11 @@ pub(super) fn run(
 }
 
 fn start(client: &mut Client, targets: &[TestTarget], runs: u32) -> Result<TestReport, Failure> {
-    let end = Instant::now() + BUSY_TIMEOUT;
-    loop {
-        let step = TestStep::Start { targets: targets.to_vec(), runs };
-        match client.test_session(step) {
-            Err(ClientError::Refused(reply)) if reply.code == code::BUSY && Instant::now() < end => {
-                sleep(POLL)
-            }
-            started => return Ok(started?),
-        }
-    }
+    let started = poll::retry_while(
+        BUSY_TIMEOUT,
+        POLL,
+        || client.test_session(TestStep::Start { targets: targets.to_vec(), runs }),
+        |answer| matches!(answer, Err(ClientError::Refused(reply)) if reply.code == code::BUSY),
+    );
+    Ok(started?)
 }

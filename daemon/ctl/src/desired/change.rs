@@ -5,7 +5,7 @@
 //! cluster has nothing left to do. Deliberately not here: what is edited, see [`edits`](ringbeat_admin::edits).
 
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use ringbeat_admin::canonical::canonicalize;
@@ -23,7 +23,7 @@ use ringbeat_admin::view::ClusterView;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::text::printable;
-use ringbeat_control::{ClientError, FailedAction, REQUEST_BYTES_MAX, code};
+use ringbeat_control::{ClientError, FailedAction, InspectionReport, REQUEST_BYTES_MAX, code};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
@@ -37,6 +37,7 @@ use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
 use crate::overview::{Row, mark_failing, rows};
+use crate::poll;
 use crate::render;
 use crate::table::Screen;
 
@@ -313,17 +314,17 @@ impl Change<'_> {
             help: "add --force to skip the validation".to_owned(),
         })?;
         let Some(request) = request else { return Ok(Vec::new()) };
-        let mut answer = self.cluster.client()?.inspect(&request);
         // Before its first membership a daemon can ask no node, and would still accept the change a moment later.
-        let (nodes, end) = (self.cluster.nodes()?, Instant::now() + FIRST_VIEW_TIMEOUT);
-        while answer
-            .as_ref()
-            .is_ok_and(|it| !it.away.is_empty() && nodes.iter().all(|node| it.away.contains(node)))
-            && Instant::now() < end
-        {
-            thread::sleep(FIRST_VIEW_TIMEOUT / 100);
-            answer = self.cluster.client()?.inspect(&request);
-        }
+        let nodes = self.cluster.nodes()?;
+        let are_all_away = |report: &InspectionReport| {
+            !report.away.is_empty() && nodes.iter().all(|node| report.away.contains(node))
+        };
+        let mut answer = poll::retry_while(
+            FIRST_VIEW_TIMEOUT,
+            FIRST_VIEW_TIMEOUT / 100,
+            || self.cluster.client().map(|mut client| client.inspect(&request)),
+            |answer| matches!(answer, Ok(Ok(report)) if are_all_away(report)),
+        )?;
         // Silence would refuse the change. A node that has waited for an agent's metadata has it by now.
         if answer.as_ref().is_ok_and(|it| !it.silent.is_empty())
             && inspection::needs_upgraded_nodes(before, after)

@@ -1,18 +1,17 @@
 //! The survivor of a pair can store nothing until it has fenced its peer. A correction of its fence devices is therefore used first, and
 //! stored afterwards.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_admin::states::{FencingOutcome, StoreState};
 use ringbeat_control::admin::{AdminAction, OperationReport};
 use ringbeat_control::text::printable;
 use ringbeat_control::{ClientError, FencingReport};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, POLL_INTERVAL};
 use crate::failure::Failure;
+use crate::poll;
 
-const POLL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The first of them may have begun with the stored devices.
 const FAILURES_MAX: usize = 2;
@@ -31,17 +30,22 @@ pub(super) fn fence_with(cluster: &Cluster<'_>, peer: &str, text: &str) -> Resul
     cluster
         .output
         .narrate(|_| format!("fencing {peer} with the changed devices; the change is stored after that\n"));
-    let (deadline, mut failures) = (Instant::now() + TIMEOUT, Vec::<FencingReport>::new());
-    while failures.len() < FAILURES_MAX && Instant::now() < deadline {
-        thread::sleep(POLL);
-        if StoreState::of(&client.state(None)?.standing) == StoreState::Settled {
-            return Ok(());
+    let mut failures = Vec::<FencingReport>::new();
+    let mut is_settled = false;
+    poll::until::<Failure>(TIMEOUT, POLL_INTERVAL, || {
+        is_settled = StoreState::of(&client.state(None)?.standing) == StoreState::Settled;
+        if is_settled {
+            return Ok(true);
         }
         failures = client.failover()?.fencings;
-        failures.retain(|it| {
-            FencingOutcome::of(&it.outcome) == FencingOutcome::Failed
-                && earlier.iter().all(|old| old.id != it.id)
+        failures.retain(|fencing| {
+            let is_new = earlier.iter().all(|old| old.id != fencing.id);
+            is_new && FencingOutcome::of(&fencing.outcome) == FencingOutcome::Failed
         });
+        Ok(failures.len() >= FAILURES_MAX)
+    })?;
+    if is_settled {
+        return Ok(());
     }
     client.admin::<OperationReport>(&AdminAction::TryFenceDevices { configuration: None })?;
     let why = failures.last().map_or("no result in time", |it| &it.text);

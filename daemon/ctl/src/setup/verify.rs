@@ -2,8 +2,7 @@
 //!
 //! Only the needed JSON fields are read, because the nodes may run another version than this command.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_admin::doctor::Health;
 use ringbeat_admin::snapshot::SnapshotDetails;
@@ -17,6 +16,7 @@ use super::install::with_journal;
 use super::plan::SetupPlan;
 use super::shell::{NodeShell, STEP_TIMEOUT, on_all};
 use crate::operation::OperationChannel;
+use crate::poll;
 use crate::table::{Screen, Tone, one_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -143,32 +143,30 @@ pub(super) fn wait_for_quorum(
     plan: &SetupPlan,
     wait: Duration,
 ) -> Result<(), SetupError> {
-    let deadline = Instant::now() + wait;
-    loop {
-        let problems = on_all(shells, |_, shell| poll(shell, plan.nodes.len()))?;
-        if problems.iter().all(Option::is_none) {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            let lines = on_all(shells, |index, shell| {
-                let problem = unheard_peers(shell)?.or_else(|| problems[index].clone());
-                Ok(problem.map(|problem| format!("{} {problem}\n", plan.nodes[index].name)))
-            })?;
-            let message = format!("no quorum with all nodes after {} s", wait.as_secs());
-            let help = format!(
-                "open UDP ports {} between all nodes and check `ringbeat link` on each, then run the same command \
-                 again; the daemons keep running. Virtual machines on busy hosts need a setup with --timeout 2s",
-                plan.udp_ports()
-            );
-            let lines: String = lines.into_iter().flatten().collect();
-            return Err(SetupError::new(ErrorKind::NoQuorum, message, help).quoting(&lines));
-        }
-        thread::sleep(POLL_INTERVAL);
+    let mut problems = Vec::new();
+    let is_quorate = poll::until::<SetupError>(wait, POLL_INTERVAL, || {
+        problems = on_all(shells, |_, shell| node_problem(shell, plan.nodes.len()))?;
+        Ok(problems.iter().all(Option::is_none))
+    })?;
+    if is_quorate {
+        return Ok(());
     }
+    let lines = on_all(shells, |index, shell| {
+        let problem = unheard_peers(shell)?.or_else(|| problems[index].clone());
+        Ok(problem.map(|problem| format!("{} {problem}\n", plan.nodes[index].name)))
+    })?;
+    let message = format!("no quorum with all nodes after {} s", wait.as_secs());
+    let help = format!(
+        "open UDP ports {} between all nodes and check `ringbeat link` on each, then run the same command \
+         again; the daemons keep running. Virtual machines on busy hosts need a setup with --timeout 2s",
+        plan.udp_ports()
+    );
+    let lines: String = lines.into_iter().flatten().collect();
+    Err(SetupError::new(ErrorKind::NoQuorum, message, help).quoting(&lines))
 }
 
 /// What the node still lacks, or an error if its daemon has exited.
-fn poll(shell: &mut NodeShell, nodes: usize) -> Result<Option<String>, SetupError> {
+fn node_problem(shell: &mut NodeShell, nodes: usize) -> Result<Option<String>, SetupError> {
     if let Ok(status) = query::<NodeStatus>(shell, "status")? {
         return Ok(status.problem(nodes));
     }

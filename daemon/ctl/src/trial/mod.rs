@@ -22,6 +22,7 @@ use crate::desired::change::{Change, Manner, wait};
 use crate::desired::{self, STORED, invalid};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::poll;
 
 const STOP_REASON: &str = "cluster trial --stop";
 /// For all nodes to report.
@@ -77,15 +78,11 @@ fn begin(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<(), Failu
     let mut draft = Draft::parse(&desired::load(&cluster, file, manner)?).map_err(invalid(STORED))?;
     draft.set_migration(Some(&Migration::default()));
     // The daemons may have been started a moment ago.
-    let deadline = Instant::now() + JOIN_TIME;
-    while Instant::now() < deadline
-        && !cluster.client().and_then(|mut it| {
-            Ok(StoreState::of(&it.state(None)?.standing) == StoreState::Settled
-                && it.quorum()?.nodes.iter().all(|it| it.member))
-        })?
-    {
-        std::thread::sleep(POLL);
-    }
+    poll::until::<Failure>(JOIN_TIME, POLL, || {
+        let mut client = cluster.client()?;
+        let is_settled = StoreState::of(&client.state(None)?.standing) == StoreState::Settled;
+        Ok(is_settled && client.quorum()?.nodes.iter().all(|node| node.member))
+    })?;
     let (before, version) = desired::current(cluster.socket)?;
     let change =
         Change { cluster, manner, words: format!("cluster trial {}", file.display()), about: Vec::new() };

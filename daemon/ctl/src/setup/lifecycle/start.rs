@@ -1,7 +1,6 @@
 //! Starts daemons, and waits for the whole cluster.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_adapters::legacy::{START_REASON, STOP_PROPERTY, pending_stop};
 use ringbeat_admin::states::{FailoverPhase, StoreState};
@@ -13,6 +12,7 @@ use super::NodeSelection;
 use super::nodes::SelectedNodes;
 use crate::operation::{self, OperationChannel};
 use crate::output::Output;
+use crate::poll;
 use crate::setup::error::{ErrorKind, SetupError};
 use crate::setup::install;
 use crate::setup::plan::NodeAction;
@@ -36,18 +36,20 @@ pub(super) fn run(
         return Ok(());
     }
     output.narrate(|_| "Waiting for quorum and resources\n".to_owned());
-    let deadline = Instant::now() + selection.wait.0;
     let asked = nodes.names.iter().position(|name| !nodes.is_witness(name)).unwrap_or(0);
-    while let Some(problem) = advance(&mut nodes.shells[asked], &nodes.names)? {
-        if Instant::now() >= deadline {
-            let message = format!("after {} s, {problem}", selection.wait.0.as_secs());
-            return Err(SetupError::new(
-                ErrorKind::NoQuorum,
-                message,
-                "the daemons keep running; see `ringbeat doctor`",
-            ));
-        }
-        thread::sleep(POLL_INTERVAL);
+    let problem = poll::retry_while(
+        selection.wait.0,
+        POLL_INTERVAL,
+        || advance(&mut nodes.shells[asked], &nodes.names),
+        |problem| matches!(problem, Ok(Some(_))),
+    )?;
+    if let Some(problem) = problem {
+        let message = format!("after {} s, {problem}", selection.wait.0.as_secs());
+        return Err(SetupError::new(
+            ErrorKind::NoQuorum,
+            message,
+            "the daemons keep running; see `ringbeat doctor`",
+        ));
     }
     let overview: Value = ask(&mut nodes.shells[0], "resources")?;
     if overview["resources"].as_array().into_iter().flatten().any(|row| row["is_well"] == false) {

@@ -1,7 +1,6 @@
 //! A node that is in the cluster already, reached through its shell and its own `ringbeat` command.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_admin::states::StoreState;
 use ringbeat_config::{CONFIG_PATH, Config};
@@ -13,6 +12,7 @@ use super::super::files::{self, WriteMode};
 use super::super::install::{STOP_TIMEOUT, with_journal};
 use super::super::shell::NodeShell;
 use super::super::verify::{ask, failure, query};
+use crate::poll;
 
 /// For a daemon to finish the previous change, or to learn that a node has left.
 const RELOAD_RETRY_TIME: Duration = Duration::from_secs(5);
@@ -97,14 +97,13 @@ impl Member {
     /// Reloads the daemon, or only checks that it could. A refusal for the daemon's state may pass, and is tried again.
     pub(super) fn reload(&mut self, check: bool) -> Result<(), SetupError> {
         let verb = if check { "reload --check" } else { "reload" };
-        let deadline = Instant::now() + RELOAD_RETRY_TIME;
-        loop {
-            let Err(output) = query::<ReloadReport>(&mut self.shell, verb)? else { return Ok(()) };
-            if !output.contains(code::WRONG_STATE) || Instant::now() >= deadline {
-                return Err(failure(&self.shell, verb, &output));
-            }
-            thread::sleep(super::POLL_INTERVAL);
-        }
+        let answer = poll::retry_while(
+            RELOAD_RETRY_TIME,
+            super::POLL_INTERVAL,
+            || query::<ReloadReport>(&mut self.shell, verb),
+            |answer| matches!(answer, Ok(Err(output)) if output.contains(code::WRONG_STATE)),
+        )?;
+        answer.map(drop).map_err(|output| failure(&self.shell, verb, &output))
     }
 
     /// The state of the configuration store, unless it accepts changes.

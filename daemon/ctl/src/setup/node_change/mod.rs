@@ -8,8 +8,7 @@ mod options;
 mod plan;
 
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_config::{CONFIG_PATH, Config, KeyChange};
 use ringbeat_control::{ChangedKey, MemberState, QuorumReport, ReloadReport};
@@ -33,6 +32,7 @@ use super::{confirm, existing, install};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::poll;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// For the news of a clean shutdown to reach this node.
@@ -261,13 +261,9 @@ impl NodeChange {
                 member::stop(shell).map(|()| stopped.push(name.clone()))
             }
             HostAction::Retire => {
-                let ((name, shell), deadline) = (&mut self.leavers[at], Instant::now() + DEPARTURE_TIMEOUT);
-                while let Err(error) = check_leaver(&mut self.members[0].0, name, false) {
-                    if Instant::now() >= deadline {
-                        return Err(error);
-                    }
-                    thread::sleep(POLL_INTERVAL);
-                }
+                let (name, shell) = &mut self.leavers[at];
+                let check = || check_leaver(&mut self.members[0].0, name, false);
+                poll::retry_while(DEPARTURE_TIMEOUT, POLL_INTERVAL, check, Result::is_err)?;
                 member::retire(shell)
             }
             HostAction::SetStateAside => member::set_state_aside(&mut self.newcomers[at].shell),
@@ -312,20 +308,19 @@ impl NodeChange {
     /// Waits until the new nodes count alone, and the next change could follow.
     fn wait(&mut self, timeout: Duration) -> Result<(), SetupError> {
         self.output.narrate(|_| "Waiting for the change to complete\n".to_owned());
-        let deadline = Instant::now() + timeout;
-        loop {
-            let problems = self.problems()?;
-            if problems.is_empty() {
-                return Ok(());
-            }
-            if Instant::now() >= deadline {
-                let message = format!("the change is not complete after {} s", timeout.as_secs());
-                let help = "check the firewall and `ringbeat link` on the new nodes. The daemons keep trying, and \
-                            `ringbeat quorum` shows their progress";
-                return Err(SetupError::new(ErrorKind::NoQuorum, message, help).quoting(&problems));
-            }
-            thread::sleep(POLL_INTERVAL);
+        let problems = poll::retry_while(
+            timeout,
+            POLL_INTERVAL,
+            || self.problems(),
+            |problems| problems.as_ref().is_ok_and(|lines| !lines.is_empty()),
+        )?;
+        if problems.is_empty() {
+            return Ok(());
         }
+        let message = format!("the change is not complete after {} s", timeout.as_secs());
+        let help = "check the firewall and `ringbeat link` on the new nodes. The daemons keep trying, and \
+                    `ringbeat quorum` shows their progress";
+        Err(SetupError::new(ErrorKind::NoQuorum, message, help).quoting(&problems))
     }
 
     /// A line for each node that is not done.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_admin::overview::current_failures;
 use ringbeat_admin::span::Span;
@@ -16,6 +16,7 @@ use crate::cluster::Cluster;
 use crate::desired::change::{Change, Manner, wait};
 use crate::failure::Failure;
 use crate::operation::catch_interrupts;
+use crate::poll;
 
 /// How long a node may take to leave the cluster, and a phase to take effect without that node.
 const LOSS_WAIT: Duration = Duration::from_secs(10);
@@ -82,13 +83,19 @@ impl<'a> EngineExchange<'a> {
     fn begin_recovery(&mut self) {
         self.cluster.output.narrate(|_| "A step has failed; recovering\n".to_owned());
         self.state.is_forced = true;
-        let (unreachable, deadline) = (self.hosts.reconnect(), Instant::now() + LOSS_WAIT);
-        let mut lost: Vec<String> = Vec::new();
-        while lost.len() < unreachable.len() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(100));
-            lost = absent_nodes(&self.cluster).unwrap_or_default();
-            lost.retain(|it| unreachable.contains(it));
-        }
+        let unreachable = self.hosts.reconnect();
+        let find_lost = || {
+            let mut absent = absent_nodes(&self.cluster).unwrap_or_default();
+            absent.retain(|node| unreachable.contains(node));
+            absent
+        };
+        let lost = if unreachable.is_empty() {
+            Vec::new()
+        } else {
+            poll::retry_while(LOSS_WAIT, Duration::from_millis(100), find_lost, |lost| {
+                lost.len() < unreachable.len()
+            })
+        };
         self.hosts.equipped.retain(|it| !lost.contains(it));
         self.state.holders.retain(|_, it| !lost.contains(it));
         self.state.absent.extend(lost);

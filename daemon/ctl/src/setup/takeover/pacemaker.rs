@@ -1,7 +1,7 @@
 //! Pacemaker stops and starts in maintenance mode, which leaves its resources running.
 
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_admin::replacement::handler_bans;
 use ringbeat_core::policy::desired::{Desired, Kind, Meta};
@@ -9,6 +9,7 @@ use ringbeat_import::cib::{Cib, CibOptions};
 
 use super::hosts::{EngineHosts, quoted};
 use super::{ClusterState, FormerEngine, refusal};
+use crate::poll;
 use crate::setup::error::SetupError;
 
 const POLL: Duration = Duration::from_secs(1);
@@ -127,19 +128,14 @@ impl FormerEngine for Pacemaker {
             "start Pacemaker",
             r#"for unit in $(grep corosync- "$former") pacemaker; do systemctl start $unit; done"#,
         )?;
-        let deadline = Instant::now() + hosts.timeout;
-        let cib = loop {
-            match read_cib(hosts, "cibadmin --query") {
-                Ok(cib)
-                    if cib.has_status
-                        && cib.desired.nodes.iter().all(|it| cib.status.is_online(&it.name)) =>
-                {
-                    break cib;
-                }
-                _ if Instant::now() < deadline => sleep(POLL),
-                last => return last.and(Err(refusal("not all nodes have joined Pacemaker", ""))),
-            }
+        let timeout = hosts.timeout;
+        let read_joined = || {
+            let cib = read_cib(hosts, "cibadmin --query")?;
+            let have_all_joined =
+                cib.has_status && cib.desired.nodes.iter().all(|node| cib.status.is_online(&node.name));
+            if have_all_joined { Ok(cib) } else { Err(refusal("not all nodes have joined Pacemaker", "")) }
         };
+        let cib = poll::retry_while(timeout, POLL, read_joined, Result::is_err)?;
         hosts.run("copy the node attributes", |node| Some(attribute_commands(state, node)))?;
         let mut actions = Vec::new();
         for _ in 0..PREVIEW_TRIES {
