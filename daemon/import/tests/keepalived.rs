@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use ringbeat_config::Config;
-use ringbeat_core::policy::desired::{Desired, NotifyState};
+use ringbeat_core::policy::desired::{Desired, NotifyScript, NotifyState};
 use ringbeat_core::policy::{Status, scene};
 use ringbeat_import::{ClusterFacts, Format, ImportError, Imported, InputFile, keepalived};
 
@@ -327,4 +327,38 @@ fn tracks_scripts_and_routes_are_validated() {
         let faults = toml::from_str::<Desired>(&text).expect("TOML").check(&["n1"]);
         assert!(faults.len() == 1 && faults[0].what.contains(cause), "{text}: {faults:?}");
     }
+}
+
+#[test]
+fn an_instance_without_addresses_is_an_election() {
+    for group in ["", "vrrp_sync_group both {\n group {\n web\n cron\n }\n}\n"] {
+        for option in ["", "nopreempt"] {
+            let text =
+                format!("{group}{}vrrp_instance cron {{\n interface eth0\n {option}\n}}\n", instance(""));
+            let desired = desired(&import(&[&text, &text]));
+            let mut names: Vec<&str> =
+                desired.resources.iter().map(|resource| resource.name.as_str()).collect();
+            names.retain(|name| keepalived::is_election(&desired, name));
+            assert_eq!(names, ["cron"], "{text}");
+        }
+    }
+}
+
+#[test]
+fn an_idle_service_of_the_user_is_no_election() {
+    let service =
+        "[[resource]]\nname = 'idle'\nkind = 'service'\nparameters.command = ['/bin/sleep', 'infinity']\n";
+    let sticky = "meta.resource_stickiness = 1\n";
+    let location = "[[location]]\nname = 'idle-on-lb1'\nresource = 'idle'\nnode = 'lb1'\nscore = 1000\n";
+    let parse = |parts: &[&str]| toml::from_str::<Desired>(&parts.concat()).expect("valid TOML");
+    for extra in ["", sticky, location] {
+        assert!(!keepalived::is_election(&parse(&[service, extra]), "idle"), "{extra}");
+    }
+    let stored_import = parse(&[service, sticky, location]);
+    assert!(keepalived::is_election(&stored_import, "idle"));
+    let mut edited_import = parse(&[service]);
+    edited_import
+        .notify_scripts
+        .push(NotifyScript { resource: "idle".to_owned(), ..NotifyScript::default() });
+    assert!(keepalived::is_election(&edited_import, "idle"));
 }

@@ -8,7 +8,7 @@ use ringbeat_core::policy::desired::{Comparison, NotifyScript, Rule, STATE_PLACE
 use ringbeat_core::policy::score::Score;
 
 use super::model::{Instance, Notify, OWNER_PRIORITY, Tracked};
-use super::preemption::{NOPREEMPT_STICKINESS, Preemption};
+use super::preemption::{NOPREEMPT_STICKINESS, PREEMPT_STICKINESS, Preemption};
 use super::resources::resources;
 use super::units::{Merged, Unit};
 use crate::draft::{Draft, Findings, Names, attribute_is};
@@ -87,8 +87,8 @@ impl Converter<'_> {
         for member in &mut members {
             member.meta.failback_delay_ms = Some(preemption.delay_ms).filter(|ms| *ms > 0);
         }
-        let name =
-            self.draft.add_group(unit.name, members, if preemption.is_on { 1 } else { NOPREEMPT_STICKINESS });
+        let stickiness = if preemption.is_on { PREEMPT_STICKINESS } else { NOPREEMPT_STICKINESS };
+        let name = self.draft.add_group(unit.name, members, stickiness);
         self.keep_on(&name, &preemption.exempt);
 
         // A negative score would ban the node, whereas a low priority does not.

@@ -5,6 +5,7 @@
 //! `convert` writes resources and constraints.
 
 mod convert;
+mod election;
 mod fifo;
 mod keys;
 mod lvs;
@@ -20,6 +21,7 @@ mod syntax;
 mod units;
 mod virtual_mac;
 
+pub use self::election::is_election;
 use crate::draft::Draft;
 use crate::error::{ImportError, Location};
 use crate::facts::ClusterFacts;

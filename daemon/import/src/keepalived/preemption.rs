@@ -7,6 +7,8 @@ use crate::draft::Findings;
 
 /// Outweighs all priorities and weights, but no fault.
 pub(super) const NOPREEMPT_STICKINESS: i64 = 100_000;
+/// Keeps the holder only on a tie.
+pub(super) const PREEMPT_STICKINESS: i64 = 1;
 
 /// When a holder gives way to a node with a higher priority.
 pub(super) struct Preemption {

@@ -56,14 +56,7 @@ pub(super) fn resources(merged: &Merged<'_>, findings: &mut Findings) -> Vec<Res
         }
     }
     if resources.is_empty() {
-        // An instance without addresses only elects a master for its notify scripts.
-        resources.push(Resource {
-            name: first.name.clone(),
-            kind: Some(Kind::Service),
-            parameters: [("command".to_owned(), Value::List(vec!["/bin/sleep".into(), "infinity".into()]))]
-                .into(),
-            ..Resource::default()
-        });
+        resources.push(super::election::service(&first.name));
     }
     resources
 }

@@ -11,7 +11,7 @@ use clap::Args;
 use ringbeat_admin::outlook::{Outlook, short_list};
 use ringbeat_admin::span::Span;
 use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Kind, Value};
+use ringbeat_core::policy::desired::{Desired, Kind};
 use ringbeat_core::policy::scene::{holders, is_cloned};
 use serde::Serialize;
 
@@ -154,11 +154,7 @@ impl ClusterState {
 
     /// Whether it is the import of a VRRP instance without addresses.
     fn is_election(&self, name: &str) -> bool {
-        let resource = self.desired.resources.iter().find(|it| it.name == name);
-        resource
-            .and_then(|it| it.parameters.get("command"))
-            .map(Value::list)
-            .is_some_and(|it| it == ["/bin/sleep", "infinity"])
+        ringbeat_import::keepalived::is_election(&self.desired, name)
     }
 
     /// What Ringbeat would do to the resources of this status.
