@@ -186,18 +186,26 @@ fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize,
     Some(((episode.after..lost).rev().find(has_left)?, node))
 }
 
+/// Whether an action's reason, as any release logs it, is a node's shutdown.
+///
+/// A peer's shutdown becomes an event only after its resources have moved. The other events are the same as for a standby that is followed
+/// by a shutdown, so the log has no other evidence.
+fn is_logged_shutdown(reason: &str) -> bool {
+    ["is shutting down", "wants to leave"].iter().any(|ending| reason.ends_with(ending))
+}
+
 /// The latest event right before the change that can have caused it.
 fn trigger(events: &[EventRecord], episode: &Episode) -> Option<usize> {
     let first = &events[episode.events[0]];
-    // A peer's shutdown becomes an event only after its resources have moved.
-    // Older releases and their logs say "wants to leave".
-    let is_shutdown =
-        |reason: &str| reason.ends_with("is shutting down") || reason.ends_with("wants to leave");
-    if matches!(&first.details, Event::Ordered { reason, .. } if is_shutdown(reason)) {
-        let is_of_daemon =
-            |at: &usize| matches!(events[*at].details, Event::DaemonStopping | Event::DaemonStarted { .. });
-        let last = (episode.after..episode.events[0]).rev().find(is_of_daemon);
-        return last.filter(|at| events[*at].details == Event::DaemonStopping);
+    let is_of_daemon =
+        |at: &usize| matches!(events[*at].details, Event::DaemonStopping | Event::DaemonStarted { .. });
+    let last_of_daemon = (episode.after..episode.events[0]).rev().find(is_of_daemon);
+    let own_shutdown = last_of_daemon.filter(|at| events[*at].details == Event::DaemonStopping);
+    if let Event::Ordered { reason, .. } = &first.details {
+        let is_on_stopping_node = own_shutdown.is_some_and(|at| events[at].node == first.node);
+        if is_on_stopping_node || is_logged_shutdown(reason) {
+            return own_shutdown;
+        }
     }
     let recent = (episode.after..episode.events[0])
         .rev()

@@ -2,6 +2,8 @@
 
 use jiff::Timestamp;
 use ringbeat_control::{Event, EventRecord, Evidence};
+use ringbeat_core::policy::plan;
+use ringbeat_core::policy::scene::{beginning, settle};
 
 use super::{Change, node_changes, resource_changes};
 
@@ -182,6 +184,28 @@ fn an_old_loss_or_restart_is_not_blamed_for_a_later_change() {
     log.at(5000, "n2", Event::DaemonStopping);
     log.at(6000, "n2", Event::DaemonStarted { version: "1".to_owned(), graceful: false });
     let reason = "n1 is shutting down".to_owned();
+    log.at(9000, "n1", Event::Ordered { action: "stop".to_owned(), target: None, reason: reason.clone() });
+    assert_eq!(log.web()[0].cause, reason);
+}
+
+#[test]
+fn this_nodes_shutdown_is_the_cause_whatever_the_reason_says() {
+    let mut log = Log::new();
+    log.at(5000, "n2", Event::DaemonStopping);
+    let shutdown = log.0.last().expect("an event").message().to_string();
+    log.order(9000, "n2", "stop");
+    assert_eq!(log.web()[0].cause, shutdown);
+}
+
+#[test]
+fn the_planners_reason_for_a_peers_shutdown_is_recognised() {
+    let text = "[[resource]]\nname = 'web'\nkind = 'service'\nparameters.command = '/bin/web'";
+    let desired = crate::stored::parse(text).expect("a configuration");
+    let (_, mut status) = settle(&desired, beginning(["n1", "n2"]));
+    status.nodes[0].leaving = true;
+    let reason = plan(&desired, &status).steps.remove(0).reason;
+    let mut log = Log::new();
+    log.configure(8900);
     log.at(9000, "n1", Event::Ordered { action: "stop".to_owned(), target: None, reason: reason.clone() });
     assert_eq!(log.web()[0].cause, reason);
 }

@@ -3,7 +3,7 @@
 //! One bans the resource from its home node; the other pins it there and takes effect whenever the ban is gone. Both expire, the
 //! ban first. So the resource returns home even if no process of the benchmark survives.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -57,6 +57,8 @@ pub(super) struct Subject<'a> {
     timeout: Duration,
     /// The version of its last change. The newest version will not do: a recorded failure adds one that is never carried out.
     committed: RefCell<Option<String>>,
+    /// The first move was refused, because the constraints belong to another benchmark.
+    pub(super) is_second_benchmark: Cell<bool>,
 }
 
 impl<'a> Subject<'a> {
@@ -85,7 +87,15 @@ impl<'a> Subject<'a> {
             let help = "name a running resource, a group, or a clone with one promoted instance";
             return Err(refusal(format!("{name} is stopped, or is not bound to one node"), help));
         };
-        Ok(Self { cluster, name: name.to_owned(), home, is_promoted, timeout, committed: RefCell::default() })
+        Ok(Self {
+            cluster,
+            name: name.to_owned(),
+            home,
+            is_promoted,
+            timeout,
+            committed: RefCell::default(),
+            is_second_benchmark: Cell::new(false),
+        })
     }
 
     /// What the first move would do. Refuses if that leaves a resource without a node, or moves nothing.
@@ -176,8 +186,11 @@ impl<'a> Subject<'a> {
     }
 
     fn edit(&self, draft: &mut Draft, ground: &Ground, step: MoveStep) -> Result<(), EditError> {
-        if step == MoveStep::FirstAway {
-            refuse_second_benchmark(&ground.desired, ground.now)?;
+        if step == MoveStep::FirstAway
+            && let Err(error) = refuse_second_benchmark(&ground.desired, ground.now)
+        {
+            self.is_second_benchmark.set(true);
+            return Err(error);
         }
         draft.remove("location", BAN);
         draft.remove("location", PIN);
@@ -267,18 +280,11 @@ pub(super) fn placement(cluster: &Cluster<'_>) -> Result<Vec<(String, String, In
     Ok(rows(desired, status).into_iter().filter_map(|row| Some((row.own(), row.node?, row.state))).collect())
 }
 
-/// Whether a move was refused because the constraints belong to another benchmark.
-pub(super) fn is_second_benchmark(failure: &Failure) -> bool {
-    failure.message().starts_with(SECOND_BENCHMARK)
-}
-
-const SECOND_BENCHMARK: &str = "another `ringbeat bench failover` is running";
-
 fn refuse_second_benchmark(desired: &Desired, now: Moment) -> Result<(), EditError> {
     let pin = desired.locations.iter().find(|it| it.name == PIN && it.expires.is_none_or(|end| now < end));
     pin.map_or(Ok(()), |pin| {
         Err(EditError::Refused {
-            what: format!("{SECOND_BENCHMARK} for {}, or was killed", pin.resource),
+            what: format!("another `ringbeat bench failover` is running for {}, or was killed", pin.resource),
             help: format!(
                 "wait until it ends, or until the constraint {PIN} expires; see `ringbeat constraint`"
             ),

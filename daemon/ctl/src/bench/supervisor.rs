@@ -15,7 +15,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::failover::FailoverOptions;
-use super::moves::{Move, MoveStep, Subject, is_second_benchmark};
+use super::moves::{Move, MoveStep, Subject};
 use super::refusal;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
@@ -165,7 +165,7 @@ fn move_and_restore(
     let made = steps.take_while(|_| !is_cancelled()).try_for_each(|step| {
         subject.make_move(step, &is_cancelled).map(|done| done.into_iter().for_each(&moved))
     });
-    if made.as_ref().is_err_and(is_second_benchmark) {
+    if subject.is_second_benchmark.get() {
         return made;
     }
     subject.restore().map_err(|failure| {

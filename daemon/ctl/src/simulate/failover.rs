@@ -105,14 +105,17 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<Exit, Fa
     let mut quorum = (lost != 0).then(|| electorate.without(lost, 0));
     judge(&mut status, quorum.as_ref());
     let (mut plans, mut status) = settle(&desired, status);
+    if [&case.kill, &case.leave, &case.standby, &case.fail].iter().all(|names| names.is_empty()) {
+        plans.splice(..0, due.drain(..));
+    }
+    let mut quorate = vec![status.quorate; plans.len()];
     if left != 0 {
         // They go once nothing runs there, and their votes with them.
         quorum = Some(electorate.without(lost, left));
         judge(&mut status, quorum.as_ref());
+        let is_quorate = status.quorate;
         plans.extend(settle(&desired, status).0);
-    }
-    if [&case.kill, &case.leave, &case.standby, &case.fail].iter().all(|names| names.is_empty()) {
-        plans.splice(..0, due.drain(..));
+        quorate.resize(plans.len(), is_quorate);
     }
     let tests =
         if case.source.file.is_none() { cluster.client()?.failover()?.fence_devices } else { Vec::new() };
@@ -124,7 +127,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<Exit, Fa
                 || steps.iter().any(|step| step.resource.as_ref() == Some(&it.resource))
         });
     }
-    let blocked = drop_blocked(&desired, &tests, &mut plans);
+    let blocked = drop_blocked(&desired, &tests, &mut plans, &quorate);
     cluster.output.value(&Prospect { due, plans, quorum, blocked }, |prospect, _| text(prospect))?;
     if case.source.file.is_none() { cluster.end_listing() } else { Ok(Exit::Fine) }
 }

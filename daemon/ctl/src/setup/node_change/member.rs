@@ -101,7 +101,7 @@ impl Member {
             RELOAD_RETRY_TIME,
             super::POLL_INTERVAL,
             || query::<ReloadReport>(&mut self.shell, verb),
-            |answer| matches!(answer, Ok(Err(output)) if output.contains(code::WRONG_STATE)),
+            |answer| matches!(answer, Ok(Err(output)) if is_wrong_state(output)),
         )?;
         answer.map(drop).map_err(|output| failure(&self.shell, verb, &output))
     }
@@ -111,6 +111,14 @@ impl Member {
         let store: StoreAnswer = ask(&mut self.shell, "config show")?;
         Ok(Some(store.standing).filter(|standing| StoreState::of(standing) != StoreState::Settled))
     }
+}
+
+/// Whether `ringbeat -o json` failed with that error code. Warnings may surround the line of JSON.
+fn is_wrong_state(output: &str) -> bool {
+    output.lines().any(|line| {
+        serde_json::from_str::<serde_json::Value>(line)
+            .is_ok_and(|answer| answer["error"]["code"] == code::WRONG_STATE)
+    })
 }
 
 /// What the node still lacks until exactly the nodes of `config` vote, and `members` are in its quorate view.
@@ -160,4 +168,22 @@ for file in *; do case $file in former-* | lost+found) ;; *) mv -- "$file" "$for
         files::shell_path(files::STATE_PATH)
     );
     shell.check("set the former state aside", &script).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use ringbeat_control::{ClientError, ErrorReply};
+
+    use super::*;
+    use crate::failure::Failure;
+
+    #[test]
+    fn a_reload_is_retried_by_its_error_code() {
+        let output = |code: &str, message: &str| {
+            let failure = Failure::Client(ClientError::Refused(ErrorReply::new(code, message)));
+            format!("a warning\n{}\nanother\n", serde_json::json!({ "error": failure.report() }))
+        };
+        assert!(is_wrong_state(&output(code::WRONG_STATE, "a change is in progress")));
+        assert!(!is_wrong_state(&output(code::INVALID_CONFIG, "unknown key `wrong_state`")));
+    }
 }
