@@ -2,6 +2,7 @@
 
 use ringbeat_admin::outlook::short_list as list;
 use ringbeat_admin::readiness::configuration_digest;
+use ringbeat_admin::states::StoreState;
 use ringbeat_admin::validate;
 use ringbeat_control::admin::{
     AdminAction, Operation, OperationCause as Cause, OperationKind, OperationReport, OperationState,
@@ -353,17 +354,18 @@ fn failure(reason: FailureReason) -> Wording {
 
 /// The released word for the state of the store.
 pub const fn standing_name(standing: Standing) -> &'static str {
-    match standing {
-        Standing::Apart => "apart",
-        Standing::Merging => "merging",
-        Standing::Founding => "founding",
-        Standing::Settled => "settled",
-        Standing::Short(Short::Votes) => "short of votes",
-        Standing::Short(Short::Lost) => "lost",
-        Standing::Short(Short::Strangers) => "strangers",
-        Standing::Short(Short::Late) => "late",
-        Standing::Short(Short::Unreadable) => "unreadable",
-    }
+    let state: StoreState = match standing {
+        Standing::Apart => StoreState::Apart,
+        Standing::Merging => StoreState::Merging,
+        Standing::Founding => StoreState::Founding,
+        Standing::Settled => StoreState::Settled,
+        Standing::Short(Short::Votes) => StoreState::ShortOfVotes,
+        Standing::Short(Short::Lost) => StoreState::Lost,
+        Standing::Short(Short::Strangers) => StoreState::Strangers,
+        Standing::Short(Short::Late) => StoreState::Late,
+        Standing::Short(Short::Unreadable) => StoreState::Unreadable,
+    };
+    state.name()
 }
 
 /// Why there can be no graceful restart.

@@ -9,7 +9,8 @@ use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{ActReport, DetailedFailoverReport, ErrorReply, FailoverReport, FencingReport, code};
 use ringbeat_core::node::controller::{Controller, DeviceReport};
 use ringbeat_core::policy::desired::{Desired, Fencing};
-use ringbeat_core::policy::status::{CLAIM_ERROR_PREFIX, NodeState, NodeStatus};
+use ringbeat_core::policy::signal::NodeSignal;
+use ringbeat_core::policy::status::{NodeState, NodeStatus};
 use ringbeat_core::policy::{self, Status};
 
 use crate::health::Health;
@@ -215,9 +216,9 @@ impl Reporter<'_> {
 /// By resource and node.
 fn claim_errors(status: &Status) -> impl Iterator<Item = ((String, String), String)> {
     status.nodes.iter().flat_map(|node| {
-        node.attributes.iter().filter_map(|(name, how)| {
-            let resource: &str = name.strip_prefix(CLAIM_ERROR_PREFIX)?;
-            Some(((resource.to_owned(), node.name.clone()), format!("`claim_check` fails: {how}")))
+        node.signals().filter_map(|signal| {
+            let NodeSignal::ClaimError { resource, error } = signal else { return None };
+            Some(((resource, node.name.clone()), format!("`claim_check` fails: {error}")))
         })
     })
 }

@@ -11,9 +11,8 @@ use ringbeat_control::{
 use ringbeat_core::policy::desired::{Action, Desired, Fence, Role};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::plan::{Placement, Plan, Step, Task};
-use ringbeat_core::policy::status::{
-    CLAIMED_PREFIX, Instance, Migration, NodeState, NodeStatus, ROUTING_ERROR_PREFIX, Status,
-};
+use ringbeat_core::policy::signal::{NodeSignal, SignalKind};
+use ringbeat_core::policy::status::{Instance, Migration, NodeState, NodeStatus, Status};
 use serde::Serialize;
 
 use crate::outlook::{is_felt, named};
@@ -369,13 +368,15 @@ impl Scene<'_> {
     /// A started address may still lack its claim or its routes.
     fn mark_address(&self, row: &mut Row, node: &str) {
         let Some(node) = self.status.nodes.iter().find(|it| it.name == node) else { return };
-        let attribute = |prefix: &str| node.attributes.get(&format!("{prefix}{}", self.name));
         if is_unclaimed(self.desired, self.index, self.name, node) {
             row.state = InstanceState::Gated;
             row.is_well = false;
             "not serving: it is not claimed at the provider yet".clone_into(&mut row.why);
-        } else if let Some(error) = attribute(ROUTING_ERROR_PREFIX) {
-            (row.why, row.is_well) = (error.to_string(), false);
+        } else if let Some(NodeSignal::RoutingError { error, .. }) =
+            node.signal(&SignalKind::RoutingError.about(self.name))
+        {
+            row.why = error;
+            row.is_well = false;
         }
     }
 
@@ -437,7 +438,7 @@ impl Scene<'_> {
 /// Whether a resource that runs on this node waits for its claim. Nothing is claimed in maintenance.
 fn is_unclaimed(desired: &Desired, index: &ResourceIndex<'_>, name: &str, node: &NodeStatus) -> bool {
     index.resource(name).is_some_and(|it| desired.whole(it).claim().is_some())
-        && !node.attributes.contains_key(&format!("{CLAIMED_PREFIX}{name}"))
+        && node.signal(&SignalKind::Claimed.about(name)).is_none()
         && !index.is_unmanaged(name)
         && !desired.nodes.iter().any(|it| it.name == node.name && it.maintenance)
 }

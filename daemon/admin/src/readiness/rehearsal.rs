@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_core::policy::desired::{Desired, Resource};
 use ringbeat_core::policy::scene::apply;
-use ringbeat_core::policy::status::{GATEWAYS_ATTRIBUTE, HardError, NodeState};
+use ringbeat_core::policy::status::{HardError, NodeState};
 use ringbeat_core::policy::{Plan, Score, Status, Step, Task, plan};
 
 use super::{FenceMethod, QuorumAfterLoss, StandbyFacts, fence_method};
@@ -64,8 +64,7 @@ impl<'a> Rehearsal<'a> {
         let (cluster, status) = (&self.desired.cluster, &mut self.status);
         let partner = loss.partner.as_ref().filter(|_| cluster.is_availability_first(is_two_node));
         let mut partners = status.nodes.iter().filter(|node| Some(&node.name) == partner);
-        self.lacks_gateway =
-            partners.any(|it| it.attributes.get(GATEWAYS_ATTRIBUTE).is_some_and(|it| it.to_string() == "0"));
+        self.lacks_gateway = partners.any(|partner| partner.reaches_gateway() == Some(false));
         let presumes = partner.is_some() && !self.lacks_gateway;
         (status.quorate, status.majority) = (loss.quorate || presumes, loss.majority || presumes);
         for node in status.nodes.iter_mut().filter(|node| node.name == loss.node) {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{Client, ClientError, ClusterSnapshot, Request};
 use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::status::{CLAIMED_PREFIX, NodeState, Status};
+use ringbeat_core::policy::signal::SignalKind;
+use ringbeat_core::policy::status::{NodeState, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::readiness::{DrillRecord, LossForecast, mark_untested};
@@ -47,9 +48,8 @@ impl SnapshotDetails {
                 .filter_map(|node| Some((node.name.clone(), node.attributes.get(track)?.to_string() == "1")))
                 .collect()
         };
-        let is_held = |name: &str| {
-            members().any(|node| node.attributes.contains_key(&format!("{CLAIMED_PREFIX}{name}")))
-        };
+        let is_held =
+            |name: &str| members().any(|node| node.signal(&SignalKind::Claimed.about(name)).is_some());
         let claimed = desired.resources.iter().filter(|it| desired.whole(it).claim().is_some());
         Self {
             readiness,

@@ -12,15 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::desired::{Action, Health, Moment, Role, Value};
 use super::score::Score;
 
-/// A node attribute: 1 if the node steadily reaches a gateway, 0 if it steadily reaches none, and undefined in between.
-pub const GATEWAYS_ATTRIBUTE: &str = "#gateways";
-/// With the name of an address: a node attribute that is set while the provider sends it to this node.
-pub const CLAIMED_PREFIX: &str = "#claimed-";
-/// The same on a standby whose `claim_check` fails. The value says how.
-pub const CLAIM_ERROR_PREFIX: &str = "#claim-error-";
-/// With the name of an address: a node attribute that says which route or rule is not installed, and why.
-pub const ROUTING_ERROR_PREFIX: &str = "#routing-error-";
-
 /// All that the planner knows of the present.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
