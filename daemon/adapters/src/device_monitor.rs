@@ -1,7 +1,8 @@
 //! Periodic tests of fence devices, so that a dead one is reported before a fencing needs it.
 //!
 //! Two members test each device: the first two that could use it against another node. A test never delays a fencing: it has a lane of
-//! its own, and is cancelled when a fencing begins, because many devices accept one session only. The result changes no decision.
+//! its own, and is cancelled when a fencing begins, because many devices accept one session only. Tests also wait for their
+//! [turn](super::device_turns). The result changes no decision.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +15,12 @@ use ringbeat_core::policy::desired::{Desired, FenceDevice};
 use super::descriptions::{Descriptions, Silence};
 use super::failures::cut;
 use super::outlet_tests::OutletTests;
-use ringbeat_core::node::controller::parameters_for;
+use ringbeat_core::node::controller::{parameters_for, switch_of};
 
 const INTERVAL_MS: u64 = 60_000;
 /// A failing device is tested at least this often, in ms.
 const FAILING_INTERVAL_MS: u64 = 10_000;
-/// A first failure is confirmed after so long, in ms: the device may have been busy with another node's test.
+/// A first failure is confirmed after so long, in ms: the device may have been busy with another user.
 const CONFIRM_MS: u64 = 1000;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const TESTERS: usize = 2;
@@ -31,6 +32,10 @@ struct Tested {
     device: FenceDevice,
     /// A node that the device can fence. Some agents need one to find their address.
     target: String,
+    /// See [`switch_of`].
+    switch: String,
+    /// Held from when a test is due until its result is confirmed.
+    ticket: Option<u64>,
     due_ms: u64,
     order: Option<u64>,
     /// The last test has failed.
@@ -73,7 +78,9 @@ pub(super) struct DeviceMonitor {
 
 impl DeviceMonitor {
     /// Chooses the devices that the node `own` tests. `nodes` are all that run resources, each with whether it is a member.
-    pub(super) fn assign(&mut self, desired: &Desired, own: &str, nodes: &[(&str, bool)]) {
+    /// Returns the tests to cancel.
+    pub(super) fn assign(&mut self, desired: &Desired, own: &str, nodes: &[(&str, bool)]) -> Vec<u64> {
+        let mut running: Vec<u64> = self.devices.values().filter_map(|tested| tested.order).collect();
         let mut before = std::mem::take(&mut self.devices);
         let devices = desired.fence_devices.iter().filter(|_| desired.cluster.stonith_enabled);
         for device in devices.filter(|device| device.monitor_interval_ms != Some(0)) {
@@ -87,6 +94,8 @@ impl DeviceMonitor {
             let mut tested = tested.unwrap_or_else(|| Tested {
                 device: device.clone(),
                 target: target.to_owned(),
+                switch: String::new(),
+                ticket: None,
                 due_ms: 0,
                 order: None,
                 has_failed: false,
@@ -95,19 +104,55 @@ impl DeviceMonitor {
                 step: None,
                 agent: None,
             });
+            switch_of(desired, device).clone_into(&mut tested.switch);
             tested.outlets.assign(device, nodes);
+            running.retain(|id| tested.order != Some(*id));
             self.devices.insert(device.name.clone(), tested);
+        }
+        running
+    }
+
+    /// By switch.
+    pub(super) fn tickets(&self) -> BTreeMap<String, u64> {
+        self.devices.values().filter_map(|tested| Some((tested.switch.clone(), tested.ticket?))).collect()
+    }
+
+    /// Takes tickets for the tests that are due, the longest overdue first.
+    fn take_tickets(&mut self, descriptions: &Descriptions, now_ms: u64) {
+        let mut tickets: BTreeMap<String, u64> = self.tickets();
+        let mut due: Vec<&mut Tested> = self
+            .devices
+            .values_mut()
+            .filter(|tested| tested.order.is_none() && tested.due_ms <= now_ms)
+            .collect();
+        due.sort_by_key(|tested| tested.due_ms);
+        for tested in due {
+            if test_of(&tested.device, descriptions).is_none() {
+                // The other members must not wait for a test that cannot run.
+                tested.ticket = None;
+            } else if tickets.len() < TESTS_MAX && !tickets.contains_key(&tested.switch) {
+                self.count += 1;
+                tested.ticket = Some(self.count);
+                tickets.insert(tested.switch.clone(), self.count);
+            }
         }
     }
 
-    /// The orders that are due.
-    pub(super) fn poll(&mut self, descriptions: &Descriptions, now_ms: u64) -> Vec<Order> {
-        let running = self.devices.values().filter(|tested| tested.order.is_some()).count();
-        let due = self.devices.values_mut().filter(|it| it.order.is_none() && it.due_ms <= now_ms);
-        let mut due: Vec<_> = due.filter_map(|it| Some((test_of(&it.device, descriptions)?, it))).collect();
-        due.sort_by_key(|(_, tested)| tested.due_ms);
+    /// The tests that are due. `has_turn` is asked with the switch and the ticket of each.
+    pub(super) fn poll(
+        &mut self,
+        descriptions: &Descriptions,
+        has_turn: impl Fn(&str, u64) -> bool,
+        now_ms: u64,
+    ) -> Vec<Order> {
+        self.take_tickets(descriptions, now_ms);
         let mut orders = Vec::new();
-        for (action, tested) in due.into_iter().take(TESTS_MAX.saturating_sub(running)) {
+        for tested in self.devices.values_mut() {
+            let is_due: bool = tested.order.is_none() && tested.due_ms <= now_ms;
+            if !is_due || !tested.ticket.is_some_and(|ticket| has_turn(&tested.switch, ticket)) {
+                continue;
+            }
+            let Some(action) = test_of(&tested.device, descriptions) else { continue };
             let (id, device) = (self.count, &tested.device);
             let (action, node) = tested.step.clone().unwrap_or((action, None));
             tested.agent = descriptions
@@ -133,9 +178,15 @@ impl DeviceMonitor {
         orders
     }
 
-    /// A fencing has begun: the tests to cancel. They are repeated afterwards.
+    /// A fencing or a view has begun: the tests to cancel. They are repeated afterwards.
     pub(super) fn interrupt(&mut self) -> Vec<u64> {
-        self.devices.values_mut().filter_map(|tested| tested.order.take()).collect()
+        let mut running: Vec<u64> = Vec::new();
+        for tested in self.devices.values_mut() {
+            running.extend(tested.order.take());
+            // A failure that is not confirmed may be due to the fencing's session.
+            tested.has_failed &= tested.report.as_ref().is_some_and(|report| report.error.is_some());
+        }
+        running
     }
 
     /// Takes the outcome of a test. Whether it was one.
@@ -147,6 +198,9 @@ impl DeviceMonitor {
         let Some(error) = tested.advance(outcome).map(Result::err) else { return true };
         let has_failed = error.is_some();
         let is_first = !std::mem::replace(&mut tested.has_failed, has_failed) && has_failed;
+        if !is_first {
+            tested.ticket = None;
+        }
         let interval_ms = tested.device.monitor_interval_ms.unwrap_or(INTERVAL_MS);
         let pause_ms = match (is_first, has_failed) {
             (true, _) => interval_ms.min(CONFIRM_MS),
@@ -208,7 +262,7 @@ mod tests {
             descriptions.heard(&outcome(&asked, code, ""));
             let mut monitor = DeviceMonitor::default();
             monitor.assign(&desired, "n1", &[("n1", true), ("n2", true)]);
-            let orders = monitor.poll(&descriptions, u64::MAX);
+            let orders = monitor.poll(&descriptions, |_, _| true, u64::MAX);
             assert_eq!(orders.iter().map(|order| order.action).collect::<Vec<_>>(), wanted);
             assert!(orders.iter().all(|order| order.parameters.is_empty()));
         }
@@ -229,7 +283,7 @@ mod tests {
             descriptions.heard(&Outcome { output, ..outcome(&asked, Code::Success, "") });
             monitor.assign(&toml::from_str(&text).unwrap(), "n1", &[("n1", true), ("n2", true)]);
             for now_ms in (0..5000).step_by(100) {
-                for order in monitor.poll(&descriptions, now_ms) {
+                for order in monitor.poll(&descriptions, |_, _| true, now_ms) {
                     let code = match (order.action, order.parameters["plug"].as_str()) {
                         (Action::Status, "11") => Code::Generic,
                         (Action::Status, "4") => Code::NotRunning,

@@ -2,7 +2,8 @@
 //! its full disks, and the resources that it could not start, to all members.
 //!
 //! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node. `cluster takeover` also takes the other engine's
-//! holders from them. A report is JSON, is sent whole when it changes and after each view change, and is not persisted.
+//! holders from them, and device tests their turns. A report is JSON, is sent whole when
+//! it changes and after each view change, and is not persisted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,7 @@ use ringbeat_common::view::View;
 use ringbeat_control::{BuildReport, Event, FailedAction, FenceDeviceReport, NodeBuild};
 use ringbeat_core::failover::inspection::{health_message, health_report};
 use ringbeat_core::failover::{Told, Version};
+use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::{CheckResult, Controller};
 use ringbeat_core::policy::desired::Role;
 use ringbeat_core::policy::plan::Task;
@@ -19,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::descriptions::Descriptions;
 use super::device_monitor::DeviceMonitor;
+use super::device_turns::{DeviceTurns, DeviceUse};
 use super::failures::{Failures, cut};
 use super::orders::agent_of;
 use super::scripts::{ScriptNotice, track_notices};
@@ -38,6 +41,7 @@ struct NodeReport {
     /// Releases before 0.3.0 neither send nor read it.
     build: Option<NodeBuild>,
     checks: NodeChecks,
+    device_use: DeviceUse,
     /// The daemon's directories whose disks are full.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     full_disks: Vec<String>,
@@ -104,6 +108,9 @@ pub struct Health {
     own_full_disks: Vec<String>,
     full_disks: BTreeMap<u8, Vec<String>>,
     monitor: DeviceMonitor,
+    own_use: DeviceUse,
+    turns: DeviceTurns,
+    mutation: Mutation,
     /// The view and the desired state by which devices were assigned to this node.
     assigned: (View, Option<Version>),
     /// The last report in this view.
@@ -119,8 +126,8 @@ pub struct Health {
 
 impl Health {
     /// For a node with this build.
-    pub fn new(build: NodeBuild) -> Self {
-        Self { build: Some(build), ..Self::default() }
+    pub fn new(build: NodeBuild, mutation: Mutation) -> Self {
+        Self { build: Some(build), mutation, ..Self::default() }
     }
 
     /// When the next report is due, in ns.
@@ -232,16 +239,43 @@ impl Health {
             return work;
         }
         if self.assigned != (controller.view(), controller.version()) {
-            work.descriptions = self.assign_devices(controller, descriptions, now_ns);
+            work = self.assign_devices(controller, descriptions, now_ns);
         }
-        if controller.devices().pending().next().is_none()
-            && controller.machine().pending_fencings().next().is_none()
-        {
-            work.tests.extend(self.monitor.poll(descriptions, now_ns / MS));
-        } else {
-            work.cancelled = self.monitor.interrupt();
-        }
+        self.test_devices(&mut work, controller, descriptions, now_ns);
         HealthWork { message: self.message(controller.is_witness(), now_ns), ..work }
+    }
+
+    /// A view begins, and with it a new queue for device tests. Returns the tests to cancel.
+    pub fn begin_view(&mut self) -> Vec<u64> {
+        self.turns = DeviceTurns::default();
+        self.sent = None;
+        self.is_changed = true;
+        self.monitor.interrupt()
+    }
+
+    fn test_devices(
+        &mut self,
+        work: &mut HealthWork,
+        controller: &Controller,
+        descriptions: &Descriptions,
+        now_ns: u64,
+    ) {
+        let is_switching: bool = controller.devices().is_switching();
+        let is_fencing: bool = controller.machine().pending_fencings().next().is_some();
+        let is_announced: bool =
+            self.turns.is_any_switching() && self.mutation != Mutation::PowerOnUnannounced;
+        if (is_switching || is_fencing || is_announced) && self.mutation != Mutation::DeviceTestUnyielding {
+            work.cancelled.extend(self.monitor.interrupt());
+        } else {
+            let has_turn = |switch: &str, ticket: u64| {
+                self.turns.is_first(controller.nodes().own, switch, ticket)
+                    || self.mutation == Mutation::DeviceTestsUnordered
+            };
+            work.tests = self.monitor.poll(descriptions, has_turn, now_ns / MS);
+        }
+        let used = DeviceUse { tickets: self.monitor.tickets(), is_switching };
+        self.is_changed |= used != self.own_use;
+        self.own_use = used;
     }
 
     fn message(&mut self, is_witness: bool, now_ns: u64) -> Option<Bytes> {
@@ -258,6 +292,7 @@ impl Health {
                 devices,
                 build: self.build.clone(),
                 checks: self.own_checks.clone(),
+                device_use: self.own_use.clone(),
                 full_disks,
             }
         };
@@ -273,29 +308,28 @@ impl Health {
         controller: &Controller,
         descriptions: &mut Descriptions,
         now_ns: u64,
-    ) -> Vec<Order> {
+    ) -> HealthWork {
         let view = controller.view();
         if std::mem::replace(&mut self.assigned, (view, controller.version())).0 != view {
             self.expire(|slot| !view.has(slot));
-            self.sent = None;
             self.full_disks.retain(|slot, _| view.has(*slot));
             self.checks.retain(|slot, _| view.has(*slot));
             self.not_before_ns = now_ns + PAUSE_NS;
         }
         self.is_changed = true;
         let Some(desired) = controller.desired().filter(|_| !controller.is_witness()) else {
-            return Vec::new();
+            return HealthWork::default();
         };
         self.own_checks.tracks.retain(|name, _| desired.tracks.iter().any(|it| it.name == *name));
         let nodes = controller.machine().member().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
         let own = controller.nodes().names.get(&controller.nodes().own).map_or("", String::as_str);
-        self.monitor.assign(desired, own, &nodes.collect::<Vec<_>>());
+        let cancelled: Vec<u64> = self.monitor.assign(desired, own, &nodes.collect::<Vec<_>>());
         // Any node may have to fence, and has to know by then whether an agent can power off.
         let agents = desired.fence_devices.iter().map(|device| Agent::Fence(device.agent.clone()));
         let ask = |agent: Agent| {
             descriptions.find(&agent).is_none_or(Result::is_err).then(|| descriptions.ask(&agent))?
         };
-        agents.filter_map(ask).collect()
+        HealthWork { descriptions: agents.filter_map(ask).collect(), cancelled, ..HealthWork::default() }
     }
 
     /// Takes a message of the ring. If it is a health report, returns its events.
@@ -306,11 +340,12 @@ impl Health {
                 .insert(from, serde_json::from_slice::<DiskReport>(text).unwrap_or_default().full_disks);
             return Some(events);
         }
-        let Ok(NodeReport { failures, mut devices, build, checks, full_disks }) =
+        let Ok(NodeReport { failures, mut devices, build, checks, device_use, full_disks }) =
             serde_json::from_slice(text)
         else {
             return Some(events);
         };
+        self.turns.take_report(from, device_use);
         self.full_disks.insert(from, full_disks);
         self.builds.extend(build.map(|build| (from, (controller.view(), build))));
         let (node, before) = (controller.nodes().name(from), self.devices.remove(&from).unwrap_or_default());

@@ -6,6 +6,7 @@
 
 pub mod descriptions;
 mod device_monitor;
+mod device_turns;
 mod failures;
 pub mod health;
 pub mod known;

@@ -311,4 +311,10 @@ pub enum Mutation {
     PauseUnnoticed,
     /// Nothing is probed again after a maintenance or a refresh.
     StaleTrusted,
+    /// A node tests a fence device without waiting for its turn.
+    DeviceTestsUnordered,
+    /// Tests of fence devices go on during a fencing.
+    DeviceTestUnyielding,
+    /// Other members do not learn that a node is being powered on.
+    PowerOnUnannounced,
 }

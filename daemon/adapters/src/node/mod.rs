@@ -59,7 +59,7 @@ impl FailoverNode {
             jobs: JobTable::default(),
             descriptions: Descriptions::default(),
             legacy_agents: BTreeSet::new(),
-            health: Health::new(build),
+            health: Health::new(build, mutation),
             trial: TrialWatch::default(),
             looks: Looks::default(),
             committed: None,
@@ -197,6 +197,9 @@ impl FailoverNode {
                 return self.outputs.extend(events.tracks.into_iter().map(NodeOutput::Notice));
             }
             ToController::Regular { view, .. } => {
+                for id in self.health.begin_view() {
+                    self.abandon_job(&JobOwner::DeviceTest(id));
+                }
                 self.inspection.handle(inspection::Input::Regular { members: view.members }, self.now_ns);
             }
             _ => {}

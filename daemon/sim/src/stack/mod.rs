@@ -1,6 +1,7 @@
 //! Long histories with resources: they run or do not, devices fence nodes, fail or lie, and disks lose what they had.
 
 mod coordinator;
+mod devices;
 mod gateways;
 mod grace;
 mod mutants;

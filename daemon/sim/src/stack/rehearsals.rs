@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::desired::Migration;
 use ringbeat_core::policy::score::Score;
 
@@ -69,6 +70,21 @@ fn a_drill_restores_the_placement() {
 #[test]
 fn a_trial_touches_nothing() {
     holds(150, trial);
+}
+
+/// A takeover relies on these holders.
+#[test]
+fn every_member_knows_where_the_other_engine_runs_a_resource() {
+    let mut seed =
+        Seed::quiet(0, 3, FENCED).edit(0, |desired| desired.migration = Some(Migration::default()));
+    seed.story.deeds.push((1000 * MS, Deed::Restart(0)));
+    let world = seed.at(3000, Mutation::None);
+    for (slot, node) in (0..).zip(&world.nodes) {
+        let status =
+            node.daemon.failover.reporter(None, world.local_ns(slot)).sample().status.expect("a status");
+        assert_eq!(status.instances.iter().map(|instance| &instance.node).collect::<Vec<_>>(), ["n0"]);
+        assert!(status.nodes.iter().all(|node| node.attributes.contains_key("site")));
+    }
 }
 
 caught! {

@@ -8,8 +8,10 @@ use ringbeat_core::policy::desired::Desired;
 use crate::runner::{assert_caught, setting, sweep};
 use crate::splitmix::SplitMix;
 use crate::stack::{Seed, Tally, history, shrink};
+use crate::table::Functions;
 use crate::world::plan::{Fault, MS, Plan};
 use crate::world::story::{self, Story};
+use crate::world::{BEGIN_NS, World};
 
 /// A resource that needs fencing.
 pub(super) const FENCED: &str = "[[resource]]\nname = 'r0'\nkind = 'ocf'\nagent = 'heartbeat:Dummy'\n\
@@ -50,6 +52,13 @@ impl Seed {
             .faults
             .extend(faults.into_iter().map(|(at_ms, lasts_ms, fault)| (at_ms * MS, lasts_ms * MS, fault)));
         self
+    }
+
+    /// The world at this time, for a test that checks more than the promises.
+    pub(super) fn at(self, ms: u64, mutation: Mutation) -> World {
+        let mut world = World::new(self.plan, self.story, mutation, Functions::whole(), self.dice);
+        world.run_until(BEGIN_NS + ms * MS);
+        world
     }
 
     /// Changes the configurations from the one with this number on.

@@ -336,6 +336,11 @@ impl FenceDevices {
             || self.power_off.next_timeout().is_some()
     }
 
+    /// Whether this node fences another, or has yet to power one on.
+    pub fn is_switching(&self) -> bool {
+        !self.pending.is_empty() || !self.orders.is_empty() || !self.retries.is_empty()
+    }
+
     /// The fencings that have not ended.
     pub fn pending(&self) -> impl Iterator<Item = &DeviceReport> {
         self.pending.values()

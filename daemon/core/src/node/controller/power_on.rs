@@ -19,6 +19,10 @@ struct PowerOn {
 pub(super) struct PowerOnRetries(BTreeMap<DeviceJob, PowerOn>);
 
 impl PowerOnRetries {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn begin(&mut self, order: &DeviceOrder) {
         self.0.insert(order.id, PowerOn { order: order.clone(), failures: 0, due_ns: None });
     }

@@ -1,0 +1,71 @@
+//! Fence devices that allow one session at a time: their tests, and fencings beside them.
+
+use ringbeat_core::mutation::Mutation;
+use ringbeat_core::policy::desired::FenceDevice;
+
+use crate::stack::Seed;
+use crate::stack::scenes::{FENCED, caught, holds};
+use crate::world::plan::{Fault, MS};
+
+/// One device for all nodes, or one entry for each outlet of the same switch. Their tests never rest.
+fn one_session(number: u64) -> Seed {
+    let outlet = |slot: u8| -> FenceDevice {
+        let text = format!(
+            "name = 'pdu{slot}'\nagent = 'fence_dummy'\nnodes = ['n{slot}']\nparameters = {{ ip = 'pdu', plug = {slot} }}"
+        );
+        toml::from_str(&text).expect("a device")
+    };
+    let mut seed = Seed::quiet(number, 3, FENCED).edit(0, |desired| {
+        if number % 2 == 1 {
+            desired.fence_devices = (0..3).map(outlet).collect();
+        }
+        for device in &mut desired.fence_devices {
+            device.monitor_interval_ms = Some(1000);
+        }
+    });
+    seed.story.session_ns = Some(seed.dice.within(600, 1500) * MS);
+    seed.plan.trouble_ns = 14_000 * MS;
+    seed
+}
+
+fn fenced_during_tests(number: u64) -> Seed {
+    let mut seed = one_session(number);
+    let at_ms = seed.dice.within(1000, 6000);
+    seed.story.must_fence = true;
+    seed.with([(at_ms, 8000, Fault::Crash(0))])
+}
+
+#[test]
+fn each_tester_gets_its_turn() {
+    for number in 0..4 {
+        let world = one_session(number).at(14_000, Mutation::None);
+        assert_eq!(world.wrong, []);
+        assert_eq!(world.upper.switch.testers, if number % 2 == 1 { 0b111 } else { 0b011 });
+    }
+}
+
+#[test]
+fn a_fencing_goes_before_the_tests() {
+    holds(60, fenced_during_tests);
+}
+
+#[test]
+fn every_member_learns_of_a_dead_device() {
+    let mut seed = one_session(0);
+    seed.story.devices.fails = 1000;
+    let world = seed.at(14_000, Mutation::None);
+    for (slot, node) in (0..).zip(&world.nodes) {
+        let tests = node.daemon.failover.reporter(None, world.local_ns(slot)).sample().facts.device_tests;
+        assert_eq!(tests.into_values().collect::<Vec<_>>(), [false, false]);
+    }
+}
+
+caught! {
+    device_tests_unordered: healthy_device by DeviceTestsUnordered in one_session;
+    device_test_unyielding: test_yields by DeviceTestUnyielding in fenced_during_tests;
+    power_on_unannounced: healthy_device by PowerOnUnannounced in |number| {
+        let mut seed = fenced_during_tests(number);
+        seed.story.session_ns = Some(1900 * MS);
+        seed
+    };
+}
