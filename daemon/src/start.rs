@@ -16,6 +16,7 @@ use ringbeat_adapters::health::Obstacles;
 use ringbeat_agents::Tree;
 use ringbeat_config::{Config, KeyFiles, Service};
 use ringbeat_core::node::floating::inherited;
+use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_core::node::supervisor::EarlierLeases;
 use ringbeat_mailbox::Wake;
 
@@ -169,7 +170,7 @@ fn start_daemon(
         _ => Vec::new(),
     };
     plane.lease().set_slack(config.cluster().gate_slack_us());
-    let clean_note = config.cluster().control().with_extension("clean");
+    let clean_note = RuntimeFile::Clean.beside(config.cluster().control());
     let (is_clean, longest_ns) = (reserve::take_clean(&clean_note), reserve.found().lease_ns);
     let quiet_until_ns =
         EarlierLeases { has_table: has_promises, is_clean, longest_ns }.recover(&plane.lease(), boot_ns());
@@ -381,7 +382,7 @@ fn homes(config: &Config, plane: &mut Plane, support: &mut KernelSupport) -> Hom
         return Homes { cgroups: None, gate: Err("a witness runs no services".to_owned()) };
     }
     let tree = Tree::find(&cgroup_name(config)).map_err(|error| chain(&error));
-    let tree = tree.map(|it| it.with_id_folder(config.cluster().control().with_extension("cgroups")));
+    let tree = tree.map(|it| it.with_id_folder(RuntimeFile::Cgroups.beside(config.cluster().control())));
     // If systemd has removed the old cgroup, its sockets lose their gate in the next step.
     tree.iter().for_each(Tree::close_orphans);
     let leased = tree.as_ref().map(Tree::leased).map_err(String::clone);
@@ -518,7 +519,7 @@ fn sysrq(config: &Config) -> Result<Option<Sysrq>, Refusal> {
 /// Holds the cluster's control path, its state folder and its pins for this daemon alone: each of them by itself would let
 /// two daemons write one lease. Of two clusters on one machine that have one name, the second has all but the pins for itself.
 fn lock(config: &Config) -> Result<Vec<File>, Refusal> {
-    let control = config.cluster().control().with_extension("lock");
+    let control = RuntimeFile::Lock.beside(config.cluster().control());
     let state = config.cluster().state().join("lock");
     let mut locks = vec![lock_file(&control)?, lock_file(&state)?];
     let pins = Pins::lock(Path::new(BPFFS), config.cluster().name());

@@ -317,4 +317,10 @@ pub enum Mutation {
     DeviceTestUnyielding,
     /// Other members do not learn that a node is being powered on.
     PowerOnUnannounced,
+    /// A graceful restart ends the attempts to power a fenced node on.
+    PowerOnForgotten,
+    /// A graceful restart renews the budget of calls to a provider.
+    BudgetForgotten,
+    /// A graceful restart loses a survivor's unstored fence devices.
+    DevicesForgotten,
 }

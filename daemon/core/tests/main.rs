@@ -1,4 +1,5 @@
 //! The policy engine and the ring from outside.
 
+mod files;
 mod policy;
 mod scenarios;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ringbeat_control::{ErrorReply, Request, RequestLines, Response, code, encode, parse_request};
+use ringbeat_core::node::state_files::RuntimeFile;
 
 use super::Service;
 use crate::exit::{Exit, Refusal};
@@ -23,7 +24,7 @@ pub(super) fn wait(service: &Service, conf: &Path, socket: &Path, signals: &Stop
     if service.worker().choose() {
         return Ok(true);
     }
-    let _lock = persist::lock_file(&socket.with_extension("lock"))?;
+    let _lock = persist::lock_file(&RuntimeFile::Lock.beside(socket))?;
     let listener = listener::listen(socket).map_err(|error| {
         Refusal::because(
             Exit::Failed,

@@ -6,13 +6,14 @@ use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use ringbeat_control::SOCKET_PATH;
+use ringbeat_core::node::state_files::RuntimeFile;
 
 /// The agents' own default. Every user can enter it, and it has the state of resources that Pacemaker has started.
 const STANDARD: &str = "/run/resource-agents";
 
 /// The directory for the daemon with this control socket. Further daemons on a host keep theirs apart, beside their sockets.
 pub(super) fn directory(control: &Path) -> PathBuf {
-    let own = control.with_extension("agents");
+    let own = RuntimeFile::Agents.beside(control);
     if control == Path::new(SOCKET_PATH)
         && let Err(error) = link(&own, Path::new(STANDARD))
     {
@@ -41,7 +42,7 @@ mod tests {
         let [old, new, standard] = ["old", "new", "standard"].map(|name| run.path().join(name));
         fs::create_dir(old.with_extension("agents")).expect("a directory");
         for control in [&old, &new] {
-            link(&control.with_extension("agents"), &standard).expect("a link");
+            link(&RuntimeFile::Agents.beside(control), &standard).expect("a link");
         }
         assert_eq!([directory(&old), directory(&new)], [old.with_extension("agents"), standard]);
     }

@@ -8,6 +8,7 @@ use std::path::Path;
 use ringbeat_common::view::View;
 use ringbeat_core::failover::SavedState;
 use ringbeat_core::node::restart::{CheckState, RestartState, RunningState};
+use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_core::policy::desired::NotifyState;
 use ringbeat_core::state::{Place, StoreRole};
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,9 @@ struct GracefulRestart {
     until_ns: u64,
     store: StoreRole,
     failover: SavedState,
+    /// Decoded apart, so that what a later release has added to it cannot cost the rest.
+    #[serde(default)]
+    controller: serde_json::Value,
     #[serde(default)]
     may_presume: bool,
     /// The three words of the view, and the index.
@@ -47,28 +51,35 @@ pub struct RestartFiles {
 impl RestartFiles {
     /// Reads and removes them, so that no later daemon finds outdated ones. Also gives the role of the previous daemon's store.
     pub(crate) fn take(control: &Path, incarnation: u64) -> (Self, RestartState, StoreRole) {
-        let [restart, checks] =
-            ["restart", "attributes"].map(|name| StateFile::volatile(control.with_extension(name)));
-        let read = serde_json::from_str::<Content>(&restart.text()).ok();
-        let Content { mut running, mut graceful } = read.filter(|_| restart.remove()).unwrap_or_default();
-        // After a downgrade, a daemon that does not know this file may have run in the same incarnation.
-        if graceful.take_if(|it| boot_ns() >= it.until_ns).is_some() {
-            running.attributes.clear();
-        }
-        graceful.take_if(|it| it.incarnation != incarnation);
-        let may_presume = graceful.as_ref().is_some_and(|it| it.may_presume);
-        let committed = graceful.as_ref().and_then(|it| it.committed);
-        let (store, failover) = graceful.map(|it| (it.store, it.failover)).unzip();
-        let state = RestartState {
+        let restart = StateFile::volatile(RuntimeFile::Restart.beside(control));
+        let checks = StateFile::volatile(RuntimeFile::Attributes.beside(control));
+        let text: String = restart.text();
+        let is_removed: bool = restart.remove();
+        let Content { running, graceful } =
+            if is_removed { serde_json::from_str(&text).unwrap_or_default() } else { Content::default() };
+        let mut state = RestartState {
             running,
             checks: parse_checks(&checks.text()).unwrap_or_default(),
-            failover,
-            may_presume,
-            committed: committed
-                .map(|[epoch, members, rest, index]| Place { view: View { epoch, members, rest }, index }),
+            ..RestartState::default()
         };
+        let mut store = StoreRole::default();
+        match graceful {
+            // After a downgrade, a daemon that does not know this file may have run in the same incarnation.
+            Some(graceful) if boot_ns() >= graceful.until_ns => state.running.attributes.clear(),
+            Some(graceful) if graceful.incarnation == incarnation => {
+                store = graceful.store;
+                state.failover = Some(graceful.failover);
+                state.controller = serde_json::from_value(graceful.controller).unwrap_or_default();
+                state.may_presume = graceful.may_presume;
+                state.committed = graceful.committed.map(|[epoch, members, rest, index]| Place {
+                    view: View { epoch, members, rest },
+                    index,
+                });
+            }
+            _ => {}
+        }
         checks.remove();
-        (Self { restart, checks, incarnation }, state, store.unwrap_or_default())
+        (Self { restart, checks, incarnation }, state, store)
     }
 
     pub(super) fn save_running(&self, running: RunningState) {
@@ -89,7 +100,7 @@ impl RestartFiles {
     /// The daemon exits for a graceful restart that ends at `until_ns`.
     pub(super) fn save(
         &self,
-        RestartState { running, checks, failover, may_presume, committed }: RestartState,
+        RestartState { running, checks, failover, controller, may_presume, committed }: RestartState,
         store: StoreRole,
         until_ns: u64,
     ) {
@@ -99,6 +110,7 @@ impl RestartFiles {
             until_ns,
             store,
             failover,
+            controller: serde_json::to_value(controller).unwrap_or_default(),
             may_presume,
             committed: committed.map(|Place { view, index }| [view.epoch, view.members, view.rest, index]),
         });

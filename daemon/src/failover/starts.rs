@@ -11,6 +11,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use ringbeat_core::failover::{Act, Ended, Key, StartNote};
+use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_core::policy::desired::{Kind, Resource};
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +35,7 @@ pub(crate) struct Starts {
 
 impl Starts {
     pub(crate) fn new(control: &Path) -> Self {
-        Self { folder: control.with_extension("starts"), boot: fs::read_to_string(BOOT_ID).ok() }
+        Self { folder: RuntimeFile::Starts.beside(control), boot: fs::read_to_string(BOOT_ID).ok() }
     }
 
     /// All that can be read, by the names that agents know.

@@ -157,11 +157,7 @@ impl Worker {
             while let Some(message) = self.inbox.mailbox.take() {
                 if let FailoverMessage::End(restart) = message {
                     if let Some(restart) = restart {
-                        self.files.save(
-                            self.node.controller().save(),
-                            self.state.condition().role,
-                            restart.until_ns,
-                        );
+                        self.files.save(self.node.save(), self.state.condition().role, restart.until_ns);
                     }
                     return;
                 }
@@ -247,9 +243,7 @@ impl Worker {
             // Whoever has made the change waits for the disks anyway, and not for this after them.
             FailoverMessage::Pending(entry) => self.reader.begin(entry),
             FailoverMessage::Committed(entry) => self.committed(&entry),
-            FailoverMessage::HandOver(until_ns) => {
-                self.files.save_checks(self.node.controller().save().checks, until_ns)
-            }
+            FailoverMessage::HandOver(until_ns) => self.files.save_checks(self.node.save().checks, until_ns),
             FailoverMessage::Drain => self.feed(NodeInput::Drain),
             FailoverMessage::Asked { request, reply } => {
                 self.begin_round();

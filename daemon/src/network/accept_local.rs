@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
 use ringbeat_config::Config;
+use ringbeat_core::node::state_files::RuntimeFile;
 
 use crate::sys::socket::interface_name;
 
@@ -23,7 +24,7 @@ pub struct AcceptLocal {
 impl AcceptLocal {
     /// For the daemon with this configuration.
     pub fn of(config: &Config) -> Self {
-        Self { note: config.cluster().control().with_extension("accept_local") }
+        Self { note: RuntimeFile::AcceptLocal.beside(config.cluster().control()) }
     }
 
     pub(super) fn enable(&self, ifindex: u32) {

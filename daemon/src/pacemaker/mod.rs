@@ -11,6 +11,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_config::Config;
+use ringbeat_core::node::state_files::RuntimeFile;
 
 pub use self::overlap::OverlapCheck;
 use self::supervisor::Supervisor;
@@ -27,7 +28,7 @@ impl Pacemaker {
     /// Starts the threads if the Corosync service is on. Call it from a thread with normal scheduling.
     pub fn watch(config: &Config, state: &StateDoor) -> io::Result<Self> {
         let Some(corosync) = config.corosync() else { return Ok(Self::default()) };
-        let resume = config.cluster().control().with_extension("pacemaker");
+        let resume = RuntimeFile::Pacemaker.beside(config.cluster().control());
         Ok(Self {
             supervisor: Some(Supervisor::spawn(corosync.start_pacemaker, resume)?),
             overlaps: Some(OverlapCheck::spawn(config, state.clone())?),

@@ -66,6 +66,7 @@ fn follow_gates(cluster: &str, routes: &mut ExportTable) -> Result<Ending, Netli
     let changes = Subscription::new(GROUPS_ADDRESS).map_err(NetlinkError::Gone)?;
     let (mut netlink, mut watched, mut refresh_ns) = (Netlink::open()?, WatchedAddresses::default(), 0);
     let mut recent: Vec<(IpAddr, u64, u64)> = Vec::new();
+    let mut is_first: bool = true;
     notify_ready("exporting routes");
     loop {
         wake.clear();
@@ -81,7 +82,12 @@ fn follow_gates(cluster: &str, routes: &mut ExportTable) -> Result<Ending, Netli
         }
         let open = watched.open();
         let (epoch, members) = watched.gates.as_ref().map_or((0, 0), |it| (it.epoch(), it.members()));
-        let added = routes.set(&open, metric(epoch))?;
+        let mut added = routes.set(&open, metric(epoch))?;
+        if is_first {
+            // A route that the previous process added in this view may still wait for the next one.
+            added = routes.with_metric(metric(epoch)).collect();
+            is_first = false;
+        }
         recent.retain(|(_, until_ns, then)| boot_ns() < *until_ns && *then == members);
         recent.iter().try_for_each(|(address, ..)| routes.lower(*address, metric(epoch)))?;
         recent.extend(added.into_iter().map(|it| (it, boot_ns() + RENEWAL_NS, members)));

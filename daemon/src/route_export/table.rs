@@ -63,6 +63,11 @@ impl ExportTable {
         Ok(added)
     }
 
+    /// The exported addresses that have this metric.
+    pub(super) fn with_metric(&self, wanted: u32) -> impl Iterator<Item = IpAddr> {
+        self.routes.iter().filter(move |(_, metric)| *metric == wanted).map(|(address, _)| *address)
+    }
+
     /// Gives an exported address a lower metric, without a gap.
     pub(super) fn lower(&mut self, address: IpAddr, metric: u32) -> Result<(), NetlinkError> {
         if let Some(&former) = self.routes.range((address, metric + 1)..=(address, u32::MAX)).next() {

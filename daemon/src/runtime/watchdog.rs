@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use ringbeat_config::Config;
 use ringbeat_control::Event;
+use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_core::node::supervisor::{Input, WatchdogAction};
 
 use super::events::EventWriter;
@@ -23,7 +24,7 @@ pub(super) struct WatchdogDevice {
 impl WatchdogDevice {
     /// The file beside the control socket goes with the machine's boot, as what it speaks of does.
     pub(super) fn new(config: &Config) -> Self {
-        let mark = StateFile::volatile(config.cluster().control().with_extension("watchdog"));
+        let mark = StateFile::volatile(RuntimeFile::Watchdog.beside(config.cluster().control()));
         let left = mark
             .text()
             .split_once(' ')

@@ -17,6 +17,7 @@ use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::{Check, ClaimEvent, Config, Controller, ControllerInput, Output};
 use ringbeat_core::node::messages::{ToController, ToReplication};
+use ringbeat_core::node::restart::RestartState;
 use ringbeat_core::state::Entry;
 
 pub use self::configuration::{Reading, StoredHistory};
@@ -144,6 +145,31 @@ impl FailoverNode {
             .into_iter()
             .flatten()
             .min()
+    }
+
+    /// The state for the next daemon. A new field does not compile until it is classified here.
+    pub fn save(&self) -> RestartState {
+        let Self {
+            controller,
+            // Members report again in the next view, devices are tested again, and the other engine is observed again.
+            health: _,
+            trial: _,
+            // Agents are asked again.
+            jobs: _,
+            descriptions: _,
+            // An open question ends with its client, or names this node as silent.
+            inspection: _,
+            looks: _,
+            // From the store and the state directory.
+            committed: _,
+            read_error: _,
+            legacy_agents: _,
+            // Of one round.
+            now_ns: _,
+            wall_ahead_ns: _,
+            outputs: _,
+        } = self;
+        controller.save()
     }
 
     /// The controller, for queries.

@@ -132,9 +132,15 @@ impl Wishes {
     }
 
     /// Nothing is on its way.
-    #[cfg(test)]
     pub(super) fn is_done(&self) -> bool {
-        self.cleanups.is_empty() && self.sent.is_empty() && self.fencing.is_empty()
+        let Self { cleanups, sent, refreshes, fencing, attributes } = self;
+        // Beside an older release a refresh is never sent.
+        let is_refreshing: bool = refreshes.iter().any(|(_, is_sent)| *is_sent);
+        cleanups.is_empty()
+            && sent.is_empty()
+            && fencing.is_empty()
+            && attributes.is_empty()
+            && !is_refreshing
     }
 }
 

@@ -35,9 +35,29 @@ impl Failover {
         self.status.changed_absence(&self.context)
     }
 
+    /// Whether the ring has delivered all requests and results of fencings, or cannot now. A restart would lose them.
+    pub fn is_drained(&self) -> bool {
+        self.context.is_over || self.by_hand.is_done() && self.executor.is_drained()
+    }
+
     /// The state for a graceful restart. It holds only if this machine takes no input afterwards.
     pub fn save(&self) -> SavedState {
-        let Self { context, executor, status, .. } = self;
+        // The patterns here and in the roles name every field, so a new one does not compile until it is classified.
+        let Self {
+            context,
+            executor,
+            status,
+            // The next view has a new plan, and opens the gate again. Failback delays begin anew.
+            coordinator: _,
+            gate: _,
+            // See `is_drained`.
+            by_hand: _,
+            // The next daemon finds the addresses of prepared starts on their interfaces.
+            postponed: _,
+            // Of one input.
+            now_ns: _,
+            outputs: _,
+        } = self;
         let own: u8 = context.config.own;
         let SavedResources { records, crash_loops, had_quorum } = executor.save();
         let SavedStatus { absent: mut facts, members, quorum_lost_ns } = status.save(own);

@@ -122,6 +122,11 @@ impl Fencer {
         self.machine.pending().map(|(slot, _)| slot)
     }
 
+    /// Whether a fencing that an administrator has asked for has yet to end.
+    pub fn has_request(&self) -> bool {
+        !self.by_hand.is_empty()
+    }
+
     /// What is to become of a node that is being fenced.
     pub fn fate(&self, slot: u8) -> Option<Fate> {
         self.machine.pending().find(|(pending, _)| *pending == slot).map(|(_, fate)| fate)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::admin::SavedOperations;
-use super::controller::{InheritedAddress, UnmanagedAddress};
+use super::controller::{InheritedAddress, SavedController, UnmanagedAddress};
 use crate::failover::{Key, SavedState, StoredAbsence, Version};
 use crate::policy::desired::{Desired, NotifyState, Resource};
 use crate::state::Place;
@@ -71,6 +71,8 @@ pub struct RestartState {
     pub checks: CheckState,
     /// Counts only if the daemon has exited for a graceful restart, because it is outdated by any later input.
     pub failover: Option<SavedState>,
+    /// Counts like `failover`.
+    pub controller: SavedController,
     /// Counts like `failover`: with availability first, this node may go on without its peer.
     pub may_presume: bool,
     /// Counts like `failover`: the version of the last committed configuration.

@@ -1,4 +1,7 @@
-//! The files of the state directory, and the space that is reserved so that they can be written on a full disk.
+//! The files of the state directory, and the space that is reserved so that they can be written on a full disk. And the
+//! files of the runtime directory.
+
+use std::path::{Path, PathBuf};
 
 use crate::limits::{STATE_HISTORY_BYTES_MAX, STATE_VALUE_MAX};
 
@@ -86,5 +89,66 @@ impl DurableFile {
     /// Whether only some node configurations use it. Its space is reserved once it exists.
     pub const fn is_optional(self) -> bool {
         matches!(self, Self::CorosyncConf | Self::NodeList | Self::Hosts)
+    }
+}
+
+/// A file or directory beside the control socket. It does not outlast a reboot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuntimeFile {
+    /// Locked by the running daemon.
+    Lock,
+    /// Marks a clean shutdown.
+    Clean,
+    /// The interfaces whose sysctl has to be restored.
+    AcceptLocal,
+    /// Marks that the daemon has stopped Pacemaker.
+    Pacemaker,
+    /// A link to the corosync.conf in use.
+    CorosyncConf,
+    /// The state for the next daemon.
+    Restart,
+    /// The results of checks, for a graceful restart.
+    Attributes,
+    /// Marks an armed watchdog.
+    Watchdog,
+    /// The cgroup IDs of services.
+    Cgroups,
+    /// The definitions of started resources.
+    Starts,
+    /// The state of OCF agents.
+    Agents,
+}
+
+impl RuntimeFile {
+    /// Every file.
+    pub const ALL: [Self; 11] = [
+        Self::Lock,
+        Self::Clean,
+        Self::AcceptLocal,
+        Self::Pacemaker,
+        Self::CorosyncConf,
+        Self::Restart,
+        Self::Attributes,
+        Self::Watchdog,
+        Self::Cgroups,
+        Self::Starts,
+        Self::Agents,
+    ];
+
+    /// Its path for the daemon with this control socket.
+    pub fn beside(self, control: &Path) -> PathBuf {
+        control.with_extension(match self {
+            Self::Lock => "lock",
+            Self::Clean => "clean",
+            Self::AcceptLocal => "accept_local",
+            Self::Pacemaker => "pacemaker",
+            Self::CorosyncConf => "conf",
+            Self::Restart => "restart",
+            Self::Attributes => "attributes",
+            Self::Watchdog => "watchdog",
+            Self::Cgroups => "cgroups",
+            Self::Starts => "starts",
+            Self::Agents => "agents",
+        })
     }
 }

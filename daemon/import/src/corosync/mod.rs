@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use ringbeat_config::{Config, ConfigError, KeyError, KeyFiles, KeySet, LoggingConfig};
+use ringbeat_core::node::state_files::RuntimeFile;
 use serde::Serialize;
 
 use self::cluster::ClusterSettings;
@@ -242,7 +243,7 @@ impl CorosyncConf {
 
 /// A symbolic link beside the control socket. It points to the corosync.conf that the daemon was started from.
 pub fn source_link(control: &Path) -> PathBuf {
-    control.with_extension("conf")
+    RuntimeFile::CorosyncConf.beside(control)
 }
 
 /// As in Corosync, an address identifies the local node where the host name does not. The last start's answer serves while

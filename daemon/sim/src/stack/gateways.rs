@@ -141,6 +141,11 @@ fn patient(number: u64) -> Seed {
         (ProviderKind::Locking(17_000), 2),
         (ProviderKind::Locking(700), 12),
     ][number as usize % 4];
+    expect(claimed_group(number, kind, count), 0, (3000..65_000).step_by(500))
+}
+
+/// So many addresses at one provider, which prefer the first node.
+pub(super) fn claimed_group(number: u64, kind: ProviderKind, count: u8) -> Seed {
     let names: Vec<String> = (0..count).map(|at| format!("ip{at}")).collect();
     let mut text = format!(
         "group = [{{ name = 'public', members = {names:?} }}]\nlocation = [{{ name = 'there', resource = 'public', node = 'n0', score = 50 }}]\n"
@@ -153,7 +158,7 @@ fn patient(number: u64) -> Seed {
     }
     let mut seed = Seed::quiet(number, 3, &text).edit(0, |desired| desired.cluster.stonith_enabled = false);
     (seed.story.provider, seed.plan.trouble_ns) = (Some(kind), 65_000 * MS);
-    expect(seed, 0, (3000..65_000).step_by(500))
+    seed
 }
 
 #[test]

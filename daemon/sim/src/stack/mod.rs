@@ -12,6 +12,7 @@ mod readiness;
 mod rehearsals;
 mod released_status;
 mod restarts;
+mod saved_state;
 mod scenes;
 mod scripts;
 mod startup;

@@ -193,7 +193,11 @@ impl World {
                 }
             }
             Output::Exit { is_graceful: true } => {
-                self.upper.machines[usize::from(slot)].saved = self.daemon(slot).failover.controller().save();
+                let mut saved = self.daemon(slot).failover.save();
+                // As in the runtime file.
+                saved.controller =
+                    serde_json::to_value(saved.controller).and_then(serde_json::from_value).expect("JSON");
+                self.upper.machines[usize::from(slot)].saved = saved;
                 self.exits(slot, latch::HANDED_OVER);
             }
             Output::Exit { is_graceful: false } => {

@@ -28,7 +28,7 @@ use ringbeat_common::view::View;
 
 pub(super) use self::interface::{ExecutorInput, ExecutorOutput};
 use self::own::Own;
-pub(super) use self::restart::SavedResources;
+pub(super) use self::own::restart::SavedResources;
 use super::catalogue::Catalogue;
 use super::context::NodeContext;
 use super::interface::PreparedStart;

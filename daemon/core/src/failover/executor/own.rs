@@ -28,6 +28,7 @@ mod left;
 mod prepared;
 mod reload;
 mod reprobe;
+pub(super) mod restart;
 
 /// This node.
 #[derive(Clone, Debug, Default)]

@@ -31,11 +31,8 @@ impl Executor {
     }
 
     pub(crate) fn crash_loops(&self) -> impl Iterator<Item = &Key> {
-        let failed = self
-            .own
-            .records
-            .iter()
-            .filter(|(key, record)| record.start_failed && self.own.crash_loops.has_failed(key));
+        let failed =
+            self.own.records.iter().filter(|(key, record)| self.own.crash_loops.is_looping(key, record));
         failed.map(|(key, _)| key)
     }
 

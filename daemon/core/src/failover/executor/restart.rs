@@ -1,30 +1,31 @@
 //! What the next daemon gets of the executor.
 
 use super::Executor;
-use crate::failover::message::{Key, Record};
+use super::own::restart::SavedResources;
+use crate::failover::message::Key;
 use crate::mutation::Mutation;
-
-/// What no probe can find out again.
-pub(crate) struct SavedResources {
-    pub(crate) records: Vec<(Key, Record)>,
-    pub(crate) crash_loops: Vec<String>,
-    pub(crate) had_quorum: bool,
-}
 
 impl Executor {
     pub(crate) fn save(&self) -> SavedResources {
-        let is_kept = |record: &Record| {
-            record.failures().is_some()
-                || record.failed.is_some()
-                || record.untold.is_some()
-                || record.promotion.is_some()
-        };
-        let records = self.own.records.iter().filter(|(_, record)| is_kept(record));
-        SavedResources {
-            records: records.map(|(key, record)| (key.clone(), record.clone())).collect(),
-            crash_loops: self.crash_loops().map(Key::name).collect(),
-            had_quorum: self.own.traits.had_quorum,
-        }
+        let Self {
+            own,
+            // The restart waits for fence agents, and for `is_drained`.
+            fencing: _,
+            fenced: _,
+            // The next daemon reports its watchdog's state, and finds the addresses of prepared starts.
+            is_disarming: _,
+            unreported: _,
+            // Of one view.
+            orders_received: _,
+            has_prepared: _,
+            has_dropped_attribute: _,
+            outputs: _,
+        } = self;
+        own.save()
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        self.fenced.is_empty()
     }
 
     pub(crate) fn restore(&mut self, saved: SavedResources, mutation: Mutation) {

@@ -66,10 +66,28 @@ impl ClusterStatus {
     }
 
     pub(crate) fn save(&self, own: u8) -> SavedStatus {
+        let Self {
+            book,
+            absences,
+            // From the store and the state directory. The other members have what is not written yet.
+            past: _,
+            absent: _,
+            // The wait for a watchdog begins anew, with the timeouts that the members report.
+            watch: _,
+            // These bridge a change of the configuration until the nodes' records show it.
+            protection: _,
+            agent_changes: _,
+            // The next start of a resource is logged without its former node.
+            journal: _,
+            // Of one view.
+            faults: _,
+            standby: _,
+            events: _,
+        } = self;
         SavedStatus {
-            absent: self.book.saved_facts(),
-            members: self.book.member_pages(own),
-            quorum_lost_ns: self.absences.quorum_lost_ns(),
+            absent: book.saved_facts(),
+            members: book.member_pages(own),
+            quorum_lost_ns: absences.quorum_lost_ns(),
         }
     }
 

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::policy::desired::{Desired, FenceDevice};
 
 /// What a fence agent is asked to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeviceAction {
     /// `off`.
     Off,
@@ -20,18 +22,20 @@ pub enum DeviceAction {
 }
 
 /// What a run of a fence agent is for, and its number among those.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DeviceJob {
     /// A fencing, or the power-on after it.
     Fencing(u64),
     /// An administrator's request to power a node on.
     PowerOn(u64),
+    /// The power-on after a fencing by the previous daemon.
+    Inherited(u64),
     /// This node's access to its storage.
     Unfencing(u64),
 }
 
 /// One run of a fence agent.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DeviceOrder {
     /// The answer carries it.
     pub id: DeviceJob,

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use serde::{Deserialize, Serialize};
 
 use super::device_order::{DeviceAction, DeviceJob, DeviceOrder};
 use super::power_off::PowerOffCheck;
-use super::power_on::PowerOnRetries;
+use super::power_on::{PowerOn, PowerOnRetries};
 use crate::fencing::{Act, Answer, Fate, Fencer, Step};
 use crate::policy::desired::{Desired, FenceDevice};
 
@@ -28,7 +29,7 @@ pub enum FenceMethod {
 }
 
 /// A fencing or a power-on that this node carries out.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct DeviceReport {
     /// The target.
     pub node: String,
@@ -74,9 +75,19 @@ pub struct FenceDevices {
     pub(super) power_off: PowerOffCheck,
     pub(super) retries: PowerOnRetries,
     /// See [`NodeRequest::TryDevices`](super::NodeRequest::TryDevices).
-    pub(super) is_provisional: bool,
+    pub(super) provisional: Option<Arc<Desired>>,
     /// Devices, with their targets, that were last asked for `reboot` in place of `off`.
     rebooted: BTreeSet<(String, u8)>,
+}
+
+/// What a graceful restart keeps of them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SavedDevices {
+    pub(super) power_ons: Vec<PowerOn>,
+    /// The power-ons that have ended, each with its slot.
+    powered_on: Vec<(u8, DeviceReport)>,
+    pub(super) provisional: Option<Box<Desired>>,
 }
 
 impl FenceDevices {
@@ -92,9 +103,54 @@ impl FenceDevices {
             methods: BTreeMap::new(),
             power_off: PowerOffCheck::default(),
             retries: PowerOnRetries::default(),
-            is_provisional: false,
+            provisional: None,
             rebooted: BTreeSet::new(),
         }
+    }
+
+    /// Uses the devices of this configuration, unless there are provisional ones.
+    pub(super) fn configure(&mut self, desired: &Arc<Desired>) {
+        self.fencer.configure(Arc::clone(self.provisional.as_ref().unwrap_or(desired)));
+    }
+
+    pub(super) fn save(&self) -> SavedDevices {
+        let Self {
+            retries,
+            powered_on,
+            provisional,
+            // The restart waits for agents and for a fencing by hand. The coordinator dispatches any other again.
+            fencer: _,
+            pending: _,
+            orders: _,
+            faults: _,
+            power_off: _,
+            rebooted: _,
+            power_on_count: _,
+            // From the node configuration and the agents' metadata.
+            names: _,
+            methods: _,
+        } = self;
+        SavedDevices {
+            power_ons: retries.save(),
+            powered_on: powered_on
+                .clone()
+                .into_iter()
+                .filter(|(_, report)| report.is_done.is_some())
+                .collect(),
+            provisional: provisional.as_deref().cloned().map(Box::new),
+        }
+    }
+
+    pub(super) fn restore(&mut self, saved: SavedDevices) {
+        let SavedDevices { power_ons, powered_on, provisional } = saved;
+        self.retries.restore(power_ons);
+        self.powered_on.extend(powered_on);
+        self.provisional = provisional.map(Arc::from);
+    }
+
+    /// Whether a restart would interrupt nothing that the next daemon does not take up.
+    pub(super) fn is_drained(&self) -> bool {
+        self.orders.is_empty() && !self.is_asking() && !self.fencer.has_request()
     }
 
     pub(super) fn set_nodes(&mut self, names: BTreeMap<u8, String>) {
@@ -221,8 +277,8 @@ impl FenceDevices {
         }
     }
 
-    pub(super) fn poll(&mut self, now_ns: u64) -> Option<DeviceStep> {
-        if let Some(order) = self.retries.poll(now_ns) {
+    pub(super) fn poll(&mut self, has_reports: bool, now_ns: u64) -> Option<DeviceStep> {
+        if let Some(order) = self.retries.poll(has_reports, now_ns) {
             self.orders.insert(order.id, order.clone());
             return Some(DeviceStep::Run(order));
         }
@@ -375,14 +431,14 @@ mod tests {
 
     fn first_order(devices: &mut FenceDevices) -> DeviceOrder {
         fence(devices, 3);
-        let Some(DeviceStep::Run(order)) = devices.poll(0) else { panic!("no order") };
+        let Some(DeviceStep::Run(order)) = devices.poll(true, 0) else { panic!("no order") };
         order
     }
 
     /// Runs to the end with a device whose status is `status`: its actions, and the epoch, result and reason of the fencing.
     fn finish(devices: &mut FenceDevices, status: Answer) -> (Vec<DeviceAction>, (u64, bool, String)) {
         let (mut actions, mut result) = (Vec::new(), None);
-        while let Some(step) = devices.poll(0) {
+        while let Some(step) = devices.poll(true, 0) {
             match step {
                 DeviceStep::Run(order) => {
                     actions.push(order.action);
@@ -470,7 +526,7 @@ mod tests {
                 devices.fencer.wish(1, view(3), Some(Fate::Off));
                 fence(&mut devices, 3);
             }
-            while let Some(step) = devices.poll(second * 1_000_000_000) {
+            while let Some(step) = devices.poll(true, second * 1_000_000_000) {
                 let DeviceStep::Run(order) = step else { continue };
                 attempts.extend((order.action == OnAgain).then_some(second));
                 let answer = if order.action == Off { Answer::Done } else { Answer::Failed };
@@ -540,7 +596,7 @@ mod tests {
         let order = first_order(&mut devices);
         devices.fencer.vouch(1, view(5));
         fence(&mut devices, 5);
-        assert!(matches!(devices.poll(0), Some(DeviceStep::Cancel(id)) if id == order.id));
+        assert!(matches!(devices.poll(true, 0), Some(DeviceStep::Cancel(id)) if id == order.id));
         assert_eq!(finish(&mut devices, Answer::IsOn), (Vec::new(), (5, true, CONFIRMED.to_owned())));
         fence(&mut devices, 5);
         assert!(!finish(&mut devices, Answer::IsOn).1.1);

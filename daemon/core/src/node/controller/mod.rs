@@ -60,6 +60,7 @@ pub use self::notifications::Notifications;
 use self::outages::Outages;
 use self::presumption::Presumption;
 pub use self::requests::{NodeRequest, RequestError};
+pub use self::restart::SavedController;
 pub use self::resumption::UnmanagedAddress;
 use self::resumption::{Removals, Resumptions};
 use self::retries::Retries;
@@ -182,7 +183,12 @@ impl Controller {
     }
 
     fn apply(&mut self, version: Version, desired: &Arc<Desired>) {
-        self.devices.fencer.configure(Arc::clone(desired));
+        if self.devices.provisional.is_some()
+            && self.desired.as_ref().is_some_and(|before| !before.wants_the_same(desired))
+        {
+            self.devices.provisional = None;
+        }
+        self.devices.configure(desired);
         self.prepare(desired);
         self.desired = Some(Arc::clone(desired));
         self.give(Input::Desired { version, value: Arc::clone(desired) });
@@ -213,7 +219,7 @@ impl Controller {
             self.update_watchdog(Some(partial.cluster.stonith_watchdog_timeout_ms));
         }
         if let Some((_, desired)) = &last {
-            self.devices.fencer.configure(Arc::clone(desired));
+            self.devices.configure(desired);
         }
         let known = self.desired.take().or_else(|| last.as_ref().map(|(_, desired)| Arc::clone(desired)));
         self.desired =
@@ -308,7 +314,9 @@ impl Controller {
         (self.view, self.is_apart) = (view, false);
         self.routed_moves = RoutedMoves::default();
         self.switch_roster(view);
-        self.restore_devices();
+        if view.members != 1 << self.config.own {
+            self.restore_devices();
+        }
         self.survival.enter(view, protocol);
         self.notifications.enter(status);
         self.devices.power_off.timeout_ns = status.timeout_ns;
@@ -499,7 +507,7 @@ impl Controller {
     fn run_devices(&mut self) {
         self.devices.retries.cancel(|slot| self.machine.others_fencings().any(|it| it.0 == slot));
         while !self.unfencing.delays_fencing()
-            && let Some(step) = self.devices.poll(self.now_ns)
+            && let Some(step) = self.devices.poll(self.machine.member().has_all_reports(), self.now_ns)
         {
             match step {
                 DeviceStep::Run(order) => self.outputs.push_back(Output::Device(order)),

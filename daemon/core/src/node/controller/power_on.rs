@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::device_order::{DeviceJob, DeviceOrder};
 
 /// The pause before each further attempt, in s.
 const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];
 
-struct PowerOn {
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct PowerOn {
     order: DeviceOrder,
     failures: usize,
     /// None while the agent runs.
@@ -44,9 +47,27 @@ impl PowerOnRetries {
         self.0.retain(|_, it| !is_meant(it.order.target));
     }
 
-    pub(super) fn poll(&mut self, now_ns: u64) -> Option<DeviceOrder> {
-        self.0
-            .values_mut()
-            .find_map(|it| it.due_ns.take_if(|at_ns| *at_ns <= now_ns).map(|_| it.order.clone()))
+    /// `has_reports`: all members have reported in this view. Before that, a new daemon cannot tell whether the node is being fenced again.
+    pub(super) fn poll(&mut self, has_reports: bool, now_ns: u64) -> Option<DeviceOrder> {
+        let is_due = |attempt: &&mut PowerOn| {
+            let is_inherited: bool = matches!(attempt.order.id, DeviceJob::Inherited(_));
+            attempt.due_ns.is_some_and(|due_ns| due_ns <= now_ns) && (has_reports || !is_inherited)
+        };
+        let attempt: &mut PowerOn = self.0.values_mut().find(is_due)?;
+        attempt.due_ns = None;
+        Some(attempt.order.clone())
+    }
+
+    pub(super) fn save(&self) -> Vec<PowerOn> {
+        self.0.values().cloned().collect()
+    }
+
+    pub(super) fn restore(&mut self, saved: Vec<PowerOn>) {
+        for (id, mut attempt) in (0..).map(DeviceJob::Inherited).zip(saved) {
+            attempt.order.id = id;
+            // The restart has killed a running agent.
+            attempt.due_ns.get_or_insert(0);
+            self.0.insert(id, attempt);
+        }
     }
 }

@@ -48,7 +48,7 @@ pub enum NodeRequest {
     /// Powers a node on.
     PowerOn { slot: u8, reason: String },
     /// The survivor of a pair can store nothing until it has fenced its peer. It uses the fence devices of this configuration for that,
-    /// until the next view or commit. None ends that.
+    /// until the peer returns or a change is stored. None ends that.
     TryDevices(Option<Arc<Desired>>),
 }
 
@@ -94,17 +94,18 @@ impl Controller {
             return Err(RequestError::NotBlocked);
         }
         tracing::warn!("fencing with changed devices, which are stored once the peer is fenced");
-        self.devices.fencer.configure(desired);
-        self.devices.is_provisional = true;
+        self.devices.provisional = Some(Arc::clone(&desired));
+        self.devices.configure(&desired);
         self.give(Input::RetryFencing);
         Ok(())
     }
 
     pub(super) fn restore_devices(&mut self) {
-        if std::mem::take(&mut self.devices.is_provisional)
+        let provisional: Option<Arc<Desired>> = self.devices.provisional.take();
+        if provisional.is_some()
             && let Some(desired) = &self.desired
         {
-            self.devices.fencer.configure(Arc::clone(desired));
+            self.devices.configure(desired);
         }
     }
 

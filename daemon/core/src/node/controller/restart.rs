@@ -1,9 +1,13 @@
 //! What a controller takes from the previous daemon before its first view, what it leaves for the next, and when it can end without harm.
 
 use core::net::IpAddr;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
+use super::claims::SavedBudget;
+use super::devices::SavedDevices;
 use super::{Controller, InheritedAddress, Output, StartupWaits, place_of};
 use crate::failover::{Authority, Input, Key, Version};
 use crate::mutation::Mutation;
@@ -11,6 +15,17 @@ use crate::node::restart::{CheckState, Inheritance, LeftResource, RestartState, 
 use crate::policy::desired::Desired;
 use crate::policy::signal::{NodeSignal, SignalChange, SignalKind, SignalLifetime};
 use crate::state::Place;
+
+/// What a graceful restart keeps of the controller's own parts. Releases before 0.5.0 neither write nor read it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SavedController {
+    devices: SavedDevices,
+    /// By the program of `claim`.
+    providers: BTreeMap<String, SavedBudget>,
+    /// The resources whose notify scripts have failed, which fails a drill.
+    failed_scripts: BTreeSet<String>,
+}
 
 impl Controller {
     /// Takes what a new daemon finds. Returns the inherited addresses that go on; all others must be removed.
@@ -144,11 +159,10 @@ impl Controller {
     }
 
     /// Takes what the previous daemon has saved. It comes last, because it adds to the resources that were found.
-    fn restore_saved(
-        &mut self,
-        RestartState { mut running, mut checks, failover, may_presume, .. }: RestartState,
-        now_ns: u64,
-    ) {
+    fn restore_saved(&mut self, saved: RestartState, now_ns: u64) {
+        // The store takes the committed version.
+        let RestartState { mut running, mut checks, failover, controller, may_presume, committed: _ } = saved;
+        let SavedController { mut devices, mut providers, failed_scripts } = controller;
         self.presumption.restore(may_presume);
         if running.is_active {
             self.change_authority(|it| it.was_active = true);
@@ -158,9 +172,17 @@ impl Controller {
             Mutation::ScoresForgotten => running.attributes.clear(),
             Mutation::ChecksForgotten => checks = CheckState::default(),
             Mutation::UnmanagedForgotten => running.addresses.clear(),
+            Mutation::PowerOnForgotten => devices.power_ons.clear(),
+            Mutation::DevicesForgotten => devices.provisional = None,
+            Mutation::BudgetForgotten => providers.clear(),
             _ => {}
         }
-        failover.iter().for_each(|saved| self.machine.restore(saved));
+        self.devices.restore(devices);
+        self.claims.restore(providers);
+        self.notifications.failed = failed_scripts;
+        if let Some(saved) = &failover {
+            self.machine.restore(saved);
+        }
         // The attributes of agents describe running resources.
         let has_resources = failover.is_some() || self.machine.member().running().next().is_some();
         for (name, value) in
@@ -171,27 +193,86 @@ impl Controller {
                 None => self.give(Input::Attribute { name, value: Some(value) }),
             }
         }
-        checks.notified.into_iter().for_each(|(resource, state)| self.notifications.restore(resource, state));
-        running.addresses.into_iter().for_each(|address| self.resume(address, now_ns));
+        for (resource, state) in checks.notified {
+            self.notifications.restore(resource, state);
+        }
+        for address in running.addresses {
+            self.resume(address, now_ns);
+        }
         self.save_addresses();
     }
 
     /// The state for the next daemon, if this one takes no more input.
+    ///
+    /// The pattern names every field, so a new one does not compile until it is saved, awaited or rebuilt.
     pub fn save(&self) -> RestartState {
-        let (checked, attributes) = self
-            .machine
+        let Self {
+            machine,
+            devices,
+            claims,
+            notifications,
+            presumption,
+            ledger,
+            saved,
+            // Part of `saved`, which follows each change.
+            admin: _,
+            resumptions: _,
+            // Their results are attributes. The checks start again.
+            checks: _,
+            // `run_drain` waits for these. Monitors and held actions are dispatched again.
+            actions: _,
+            reloads: _,
+            drain: _,
+            // Found on the node again: the resources that were left, and the access to storage.
+            addresses: _,
+            left: _,
+            watchdog: _,
+            unfencing: _,
+            // Rebuilt from the saved fail counts. Their pauses begin anew.
+            outages: _,
+            retries: _,
+            // A restart ends with a new view, which renews the metrics of routes and the standby plan.
+            routed_moves: _,
+            hot_standby: _,
+            view: _,
+            is_apart: _,
+            // A node that was confirmed off may return during the restart, so a pending confirmation has to be repeated.
+            survival: _,
+            // Only a shutdown has these.
+            removals: _,
+            busy_until_ns: _,
+            // From the node configuration, the store and the clocks.
+            config: _,
+            mutation: _,
+            nodes: _,
+            store: _,
+            version: _,
+            desired: _,
+            startup: _,
+            now_ns: _,
+            wall_ahead_ns: _,
+            // Empty between two inputs.
+            messages: _,
+            outputs: _,
+        } = self;
+        let (attributes, checked) = machine
             .member()
             .attributes()
             .clone()
             .into_iter()
-            .partition(|(name, _)| !self.outlives_crash(name));
-        let notified = self.notifications.saved().map(|(name, state)| (name.to_owned(), state)).collect();
+            .partition(|(name, _)| self.outlives_crash(name));
+        let notified = notifications.saved().map(|(name, state)| (name.to_owned(), state)).collect();
         RestartState {
-            running: RunningState { attributes, ..self.saved.clone() },
+            running: RunningState { attributes, ..saved.clone() },
             checks: CheckState { attributes: checked, notified },
-            failover: Some(self.machine.save()),
-            committed: self.ledger.version().map(|Version { view, index }| Place { view, index }),
-            may_presume: self.presumption.may_presume,
+            failover: Some(machine.save()),
+            controller: SavedController {
+                devices: devices.save(),
+                providers: claims.save(),
+                failed_scripts: notifications.failed.clone(),
+            },
+            committed: ledger.version().map(|Version { view, index }| Place { view, index }),
+            may_presume: presumption.may_presume,
         }
     }
 
@@ -229,7 +310,8 @@ impl Controller {
     pub(super) fn run_drain(&mut self) {
         if self.drain.is_waiting
             && self.actions.busy_until_ns() == 0
-            && !self.devices.is_asking()
+            && self.devices.is_drained()
+            && self.machine.is_drained()
             && self.notifications.is_idle()
             && self.reloads.is_idle()
             && self.ledger.is_idle()

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ringbeat_config::CONFIG_PATH;
+use ringbeat_core::node::state_files::RuntimeFile;
 
 use super::nodes::SelectedNodes;
 use crate::arguments::KEY_PATH;
@@ -36,7 +37,7 @@ fn starts_directory(nodes: &SelectedNodes) -> String {
     format!(
         "{}'{}'",
         shell_path(""),
-        control.with_extension("starts").to_string_lossy().replace('\'', r"'\''")
+        RuntimeFile::Starts.beside(control).to_string_lossy().replace('\'', r"'\''")
     )
 }
 

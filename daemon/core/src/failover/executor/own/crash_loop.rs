@@ -41,9 +41,9 @@ impl CrashLoops {
         self.starts.insert(key.clone(), LastStart { at: now, early_failures, has_failed: false });
     }
 
-    /// Whether the resource has failed here since its last start.
-    pub(in crate::failover::executor) fn has_failed(&self, key: &Key) -> bool {
-        self.starts.get(key).is_some_and(|last| last.has_failed)
+    /// Whether the resource is kept from this node because it has failed after its last start.
+    pub(in crate::failover::executor) fn is_looping(&self, key: &Key, record: &Record) -> bool {
+        record.start_failed && self.starts.get(key).is_some_and(|last| last.has_failed)
     }
 
     /// The previous daemon had found a crash loop.

@@ -83,11 +83,13 @@ impl ClaimedAddress {
             self.was_held = was_held && member.is_serving() && !member.runs_elsewhere(key);
         } else if self.attempts.is_none() {
             let is_held = std::mem::take(&mut self.was_held) || member.signal(claimed).is_some();
+            let mut attempts = ClaimAttempts::new(is_held);
             if member.signal(claiming).is_some() {
-                // The previous daemon has left it.
+                // The previous daemon has left it, and has had the calls that are outside the budget.
                 self.others_until_ns = self.settled_ns(now_ns);
+                attempts.is_urgent = false;
             }
-            self.attempts = Some(ClaimAttempts::new(is_held));
+            self.attempts = Some(attempts);
             return (!is_held).then_some(ClaimEvent::Pending("it has started here"));
         }
         None

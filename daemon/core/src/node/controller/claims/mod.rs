@@ -14,6 +14,7 @@ use ringbeat_common::view::View;
 
 use self::address::ClaimedAddress;
 pub use self::attempts::{ClaimEvent, ClaimResult};
+pub(super) use self::queue::SavedBudget;
 use self::queue::{CallKind, ProviderCall, ProviderQueue};
 use super::{Controller, Output};
 use crate::failover::{Beginning, Ended, Failover, Input, Key, Member};
@@ -49,6 +50,8 @@ pub(super) struct ProviderClaims {
     node: String,
     /// By the program of `claim`.
     providers: BTreeMap<String, ProviderQueue>,
+    /// Those of the previous daemon, until there is a configuration.
+    inherited: BTreeMap<String, SavedBudget>,
     /// The signals of addresses that the configuration has dropped.
     dropped: Vec<SignalName>,
     next_ns: Option<u64>,
@@ -67,8 +70,23 @@ impl ProviderClaims {
         Self { mutation, ..Self::default() }
     }
 
+    pub(super) fn save(&self) -> BTreeMap<String, SavedBudget> {
+        self.providers
+            .iter()
+            .map(|(program, queue)| (program.clone(), queue.save()))
+            .chain(self.inherited.clone())
+            .collect()
+    }
+
+    pub(super) fn restore(&mut self, budgets: BTreeMap<String, SavedBudget>) {
+        self.inherited = budgets;
+    }
+
     pub(super) fn configure(&mut self, desired: &Desired, node: &str) {
         node.clone_into(&mut self.node);
+        for (program, budget) in std::mem::take(&mut self.inherited) {
+            self.providers.insert(program, ProviderQueue::restored(budget));
+        }
         let mut before: BTreeMap<Key, ClaimedAddress> =
             self.providers.values_mut().flat_map(|it| std::mem::take(&mut it.addresses)).collect();
         for resource in desired.resources.iter().map(|it| desired.whole(it)) {

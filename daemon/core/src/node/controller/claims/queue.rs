@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::address::ClaimedAddress;
 use super::attempts::{ClaimEvent, ClaimResult, MS, backoff_ns};
 use crate::failover::{Key, Member};
@@ -63,7 +65,27 @@ struct StandbyTest {
     hurried: Option<(u64, u64)>,
 }
 
+/// What a graceful restart keeps of the calls to one provider.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SavedBudget {
+    spent_until_ns: u64,
+    refusals: u64,
+    was_down: bool,
+}
+
 impl ProviderQueue {
+    pub(super) const fn save(&self) -> SavedBudget {
+        // The node's signals say which addresses are claimed. Calls and tests are repeated.
+        let Self { spent_until_ns, refusals, was_down, addresses: _, running: _, test: _ } = *self;
+        SavedBudget { spent_until_ns, refusals, was_down }
+    }
+
+    pub(super) fn restored(saved: SavedBudget) -> Self {
+        let SavedBudget { spent_until_ns, refusals, was_down } = saved;
+        Self { spent_until_ns, refusals, was_down, ..Self::default() }
+    }
+
     /// The budget, as the time for each call.
     fn spacing_ns(&self) -> u64 {
         let needed_ns = |it: &ProviderClaim| it.interval_ms * MS / (2 * self.addresses.len() as u64);

@@ -61,7 +61,7 @@ pub struct Notifications {
     states: BTreeMap<String, Notified>,
     queues: BTreeMap<String, Queue>,
     /// The resources with a script that has failed since their last change of state.
-    failed: BTreeSet<String>,
+    pub(super) failed: BTreeSet<String>,
     master_runs: MasterRuns,
     /// The last [`ViewStatus::gaps`].
     gaps: u32,
