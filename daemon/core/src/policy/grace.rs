@@ -4,7 +4,7 @@
 //! ordered with it is therefore stopped or moved. The fencing of its node stays in the plan, so that every start still depends
 //! on it, and [`Wait::defers_fencing`] tells the coordinator not to dispatch it yet.
 //!
-//! Safety does not rest on this file: waiting only postpones actions. The clocks are in `failover::absence`.
+//! Safety does not rest on this file: waiting only postpones actions. The clocks are in `failover::status::absence`.
 
 use std::collections::BTreeMap;
 

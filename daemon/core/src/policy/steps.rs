@@ -593,7 +593,10 @@ impl<'b, 'a> Drawing<'b, 'a> {
             if !found.leaving || found.state != NodeState::Online || found.fence.is_some() {
                 continue;
             }
-            if board.keeping_host(host, self.courses).is_some() {
+            // A resource that also runs on a node in its grace period is stopped only when that ends.
+            let has_waiting: bool =
+                board.units.iter().any(|unit| unit.waiting && unit.active.contains(&host));
+            if has_waiting || board.keeping_host(host, self.courses).is_some() {
                 continue;
             }
             let release = self.step(None, host, Task::Release, "it is shutting down".to_string());
