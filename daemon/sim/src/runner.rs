@@ -110,7 +110,9 @@ pub(crate) fn assert_caught(promise: &str, bound: u64, history: impl Fn(u64) -> 
     for seed in crate::known_seeds::of_this_test().into_iter().chain(0..bound) {
         let broken = history(seed);
         if let Some((_, how)) = broken.iter().find(|(name, _)| *name == promise) {
-            return println!("{promise} at seed {seed}: {}", how.lines().next().unwrap_or_default());
+            let thread = std::thread::current();
+            let test: &str = thread.name().unwrap_or_default();
+            return println!("{test}: {promise} at seed {seed}: {}", how.lines().next().unwrap_or_default());
         }
         others.extend(broken.iter().map(|(name, _)| *name));
     }

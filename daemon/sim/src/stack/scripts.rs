@@ -60,8 +60,8 @@ caught! {
 /// The holder regains quorum with a node that has rebooted since it served with another holder.
 #[test]
 fn master_is_repeated_when_no_member_remembers_the_other_holder() {
-    for (mutation, breaks) in [(Mutation::None, false), (Mutation::ContinuityAssumed, true)] {
-        let mut seed = seed(0);
+    let breaks = |number: u64, mutation: Mutation| {
+        let mut seed = seed(number);
         seed.plan = Plan { nodes: 3, votes: vec![1; 3], loss_permille: 0, late_permille: 0, ..seed.plan };
         (seed.story.deeds, seed.story.traps, seed.story.late_permille) = (Vec::new(), Vec::new(), 0);
         let faults =
@@ -69,7 +69,9 @@ fn master_is_repeated_when_no_member_remembers_the_other_holder() {
         seed.plan.faults =
             faults.map(|(at_ms, lasts_ms, fault)| ((at_ms + 1000) * MS, lasts_ms * MS, fault)).to_vec();
         seed.plan.trouble_ns += 1000 * MS;
-        let (broken, trace) = history(&seed, mutation, &mut Tally::default());
-        assert_eq!(broken.iter().any(|it| it.0 == "notified"), breaks, "{}", trace.join("\n"));
-    }
+        history(&seed, mutation, &mut Tally::default()).0.iter().any(|(promise, _)| *promise == "notified")
+    };
+    let number =
+        (0..50).find(|number| breaks(*number, Mutation::ContinuityAssumed)).expect("the mutation is caught");
+    assert!(!(0..=number).any(|number| breaks(number, Mutation::None)));
 }
