@@ -7,6 +7,7 @@
 
 mod cycles;
 mod lexer;
+mod roles;
 mod rules;
 mod unlisted_tests;
 
@@ -19,6 +20,7 @@ use crate::sources::{self, Finding, Source};
 pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
     let files = sources::list(workspace)?;
     let mut findings: Vec<Finding> = files.iter().flat_map(check).chain(cycles::check(&files)).collect();
+    findings.extend(roles::check(&files));
     findings.extend(unlisted_tests::check(&files));
     Ok(sources::report("tidy", files.len(), &findings))
 }

@@ -23,6 +23,14 @@ fn check_crate(root: &str, files: &[Source]) -> Option<Finding> {
         let names = code.split("crate::").skip(1).flat_map(first_segments);
         imports.entry(module).or_default().extend(names.filter(|name| *name != module).map(str::to_owned));
     }
+    let cycle: Vec<&str> = in_cycle(imports);
+    let text =
+        format!("import cycle among {}: move what they share into a module of its own", cycle.join(", "));
+    (!cycle.is_empty()).then(|| Finding { path: format!("{root}lib.rs"), line: 1, text, is_warning: false })
+}
+
+/// The modules that are part of a cycle, given what each imports.
+pub(super) fn in_cycle(mut imports: BTreeMap<&str, BTreeSet<String>>) -> Vec<&str> {
     // A module in a cycle both imports and is imported by what remains.
     while let Some(free) = imports.iter().find_map(|(module, names)| {
         let has_import = names.iter().any(|name| imports.contains_key(name.as_str()));
@@ -30,14 +38,11 @@ fn check_crate(root: &str, files: &[Source]) -> Option<Finding> {
     }) {
         imports.remove(free);
     }
-    let cycle: Vec<&str> = imports.into_keys().collect();
-    let text =
-        format!("import cycle among {}: move what they share into a module of its own", cycle.join(", "));
-    (!cycle.is_empty()).then(|| Finding { path: format!("{root}lib.rs"), line: 1, text, is_warning: false })
+    imports.into_keys().collect()
 }
 
 /// The modules in what follows `crate::`, which is a path or a list of paths.
-fn first_segments(rest: &str) -> impl Iterator<Item = &str> {
+pub(super) fn first_segments(rest: &str) -> impl Iterator<Item = &str> {
     let list = rest.strip_prefix('{').and_then(|list| list.split(';').next());
     let paths = list.map_or_else(|| vec![rest], |list| list.split(',').collect());
     paths
