@@ -32,7 +32,7 @@ pub(super) fn limit_plan<'a>(
         skip_lagging_probes(source, status);
     }
     if desired.cluster.no_quorum_policy == NoQuorumPolicy::Suicide && !source.context.quorate {
-        // A node that has never had quorum does not fence itmember. It must neither hold the others up nor keep its resources.
+        // A node that has never had quorum does not fence itself. It must neither hold the others up nor keep its resources.
         let mut members = source.context.resource_nodes().filter(|(slot, _)| source.context.view.has(*slot));
         if members
             .any(|(slot, _)| source.book.nodes.get(&slot).is_some_and(|it| it.standing.traits.had_quorum))

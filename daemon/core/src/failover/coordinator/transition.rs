@@ -213,6 +213,16 @@ impl Desk {
         }
         let found = verifies || matches!(update.ended, Some((Task::Probe, _))) && update.is_active;
         self.is_stale |= !planned || found;
+        // The new agent's service may run there, so a start elsewhere needs a probe first.
+        self.is_stale |= update.is_unprobed && !self.starts_on(from, &update.key);
+    }
+
+    fn starts_on(&self, slot: u8, key: &Key) -> bool {
+        let mut steps =
+            self.transition.iter().flat_map(|transition| transition.items.iter().zip(&transition.plan.steps));
+        steps.any(|(item, step)| {
+            step.task == Task::Start && item.slot == Some(slot) && item.key.as_ref() == Some(key)
+        })
     }
 
     /// Something has happened that happens once to a resource on a node: however many plans that takes, they go in no circle.

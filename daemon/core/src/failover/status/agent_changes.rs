@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::book::Book;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Definition, Key, Version};
+use crate::failover::message::{Definition, Key, Record, Version};
 use crate::policy::status::Status;
 
 /// Each such resource, with the definitions of its former agent.
@@ -29,6 +29,11 @@ impl AgentChanges {
                 self.0.insert(name.to_owned(), former.collect());
             }
         }
+    }
+
+    /// Whether a record is that of a former agent.
+    pub(super) fn is_former(&self, key: &Key, record: &Record) -> bool {
+        self.0.get(&key.resource).is_some_and(|former| former.contains(&record.definition))
     }
 
     /// Has the planner probe where only the former agent has found a resource stopped.

@@ -8,7 +8,7 @@ use super::interface::{ResourceChange, StatusEvent};
 use super::migration::{is_rechecked, may_migrate, remind_targets};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Fact, Key, MIGRATIONS, Message, Order, Refresh, Traits, Update};
+use crate::failover::message::{Fact, Key, MIGRATIONS, Message, Order, Refresh, Staleness, Traits, Update};
 use crate::failover::news::News;
 use crate::failover::told::Told;
 use crate::mutation::Mutation;
@@ -129,12 +129,16 @@ impl ClusterStatus {
         {
             self.events.push_back(StatusEvent::Told(told));
         }
+        // A node of an older release sets no mark.
+        let is_outdated: bool = update.record.stale == Some(Staleness::Refresh)
+            || self.agent_changes.is_former(&update.key, &update.record);
         self.events.push_back(StatusEvent::ResourceChanged(ResourceChange {
             slot: from,
             key: update.key.clone(),
             ended: update.ended,
             is_active: update.record.is_active(),
             routine,
+            is_unprobed: is_outdated && update.ended == Some((Task::Stop, true)),
             is_score: self.book.is_score(from, &update),
             is_progress: self.book.is_first_failure(from, &update) || is_rechecked(&self.book, from, &update),
         }));

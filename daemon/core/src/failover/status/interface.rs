@@ -95,6 +95,8 @@ pub(crate) struct ResourceChange {
     pub(crate) ended: Option<(Task, bool)>,
     pub(crate) is_active: bool,
     pub(crate) routine: Option<RoutineUpdate>,
+    /// A former agent has stopped it, and the present one has yet to probe.
+    pub(crate) is_unprobed: bool,
     /// Only the promotion score is new.
     pub(crate) is_score: bool,
     /// It can happen only once to this resource on this node, so the plans that follow are no loop.

@@ -49,3 +49,11 @@ fn other_parameters_cause_no_probe() {
     let begun = change(DUMMY, &format!("{DUMMY}\nparameters = {{ fake = 'x' }}")).run();
     assert_eq!(begun.iter().map(|(_, task, _)| *task).collect::<Vec<_>>(), [Task::Stop, Task::Start]);
 }
+
+#[test]
+fn the_former_holder_is_probed_before_a_start_elsewhere() {
+    let ban = "[[location]]\nname = 'ban'\nresource = 'db'\nnode = 'n0'\nscore = '-INFINITY'";
+    let begun = change(DUMMY, &format!("kind = 'ocf'\nagent = 'heartbeat:Other'\n{ban}")).run();
+    let start = begun.iter().position(|(_, task, _)| *task == Task::Start).expect("a start");
+    assert!(begun[..start].contains(&(0, Task::Probe, "db".to_owned())), "{begun:?}");
+}

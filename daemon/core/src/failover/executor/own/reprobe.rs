@@ -6,7 +6,9 @@ use std::sync::Arc;
 use super::{Own, end_monitors};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::executor::interface::ExecutorOutput;
-use crate::failover::message::{Definition, Ended, Key, Record, Refresh, Staleness, Update, is_missed};
+use crate::failover::message::{
+    Definition, Ended, Key, Record, Refresh, Staleness, Update, Version, is_missed,
+};
 use crate::policy::desired::Role;
 use crate::policy::plan::Task;
 
@@ -46,7 +48,10 @@ impl Own {
     }
 
     fn has_other_agent(&self, key: &Key, catalogue: &Catalogue) -> bool {
-        self.definitions.get(key).is_some_and(|former| catalogue.has_other_agent(former))
+        // Otherwise the probe and this comparison may use different configurations, and never agree.
+        let can_read: bool = self.traits.unread == Version::default();
+        can_read
+            && self.definitions.get(key).is_some_and(|former| catalogue.has_other_agent(former))
             && catalogue.is_probed(key)
     }
 
