@@ -112,10 +112,13 @@ impl Executor {
 
     /// Takes an attribute from an agent or a client, on this node or another.
     pub(super) fn set_attribute(&mut self, name: &str, value: Option<String>) {
-        if SignalKind::of(name).is_none() {
+        let is_reserved: bool = SignalKind::of(name).is_some();
+        let has_room: bool = value.as_ref().is_none_or(|value| self.own.has_room(name, value));
+        if !is_reserved {
             self.store_attribute(name, value);
-        } else {
-            // A member of an older release passes such a name on, and all members have then taken its value.
+        }
+        if is_reserved || !has_room {
+            // If another member has sent it, all members have taken its value.
             self.tell_traits();
         }
     }
