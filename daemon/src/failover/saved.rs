@@ -34,7 +34,7 @@ struct GracefulRestart {
     failover: SavedState,
     /// Decoded apart, so that what a later release has added to it cannot cost the rest.
     #[serde(default)]
-    controller: serde_json::Value,
+    controller: Option<serde_json::Value>,
     #[serde(default)]
     may_presume: bool,
     /// The three words of the view, and the index.
@@ -69,7 +69,12 @@ impl RestartFiles {
             Some(graceful) if graceful.incarnation == incarnation => {
                 store = graceful.store;
                 state.failover = Some(graceful.failover);
-                state.controller = serde_json::from_value(graceful.controller).unwrap_or_default();
+                match graceful.controller.map(serde_json::from_value).transpose() {
+                    Ok(controller) => state.controller = controller.unwrap_or_default(),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot read all that the previous daemon saved; if a fenced node stays off, run `ringbeat fence --on`")
+                    }
+                }
                 state.may_presume = graceful.may_presume;
                 state.committed = graceful.committed.map(|[epoch, members, rest, index]| Place {
                     view: View { epoch, members, rest },
@@ -110,7 +115,7 @@ impl RestartFiles {
             until_ns,
             store,
             failover,
-            controller: serde_json::to_value(controller).unwrap_or_default(),
+            controller: serde_json::to_value(controller).ok(),
             may_presume,
             committed: committed.map(|Place { view, index }| [view.epoch, view.members, view.rest, index]),
         });
@@ -142,6 +147,31 @@ fn parse_checks(text: &str) -> Option<CheckState> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A later release has to read this too.
+    #[test]
+    fn the_controller_of_release_0_5_0_is_kept() {
+        let order = serde_json::json!({
+            "id": { "Fencing": 2 }, "device": "pdu", "queue": "pdu", "agent": "fence_apc", "action": "OnAgain",
+            "target": 1, "parameters": { "plug": "2" }, "timeout_ms": 60000
+        });
+        let report =
+            serde_json::json!({ "node": "n2", "reason": "", "time_ms": 5, "is_done": false, "text": "busy" });
+        let saved = serde_json::json!({
+            "devices": {
+                "power_ons": [{ "order": order, "failures": 1, "due_ns": 7 }], "powered_on": [[1, report]], "provisional": null
+            },
+            "providers": { "/claim": { "spent_until_ns": 9, "refusals": 2, "was_down": true, "paused_until_ns": 8 } },
+            "failed_scripts": ["ip"]
+        });
+        let folder = tempfile::tempdir().unwrap();
+        let take = || RestartFiles::take(&folder.path().join("control"), 7);
+        let controller = serde_json::from_value(saved.clone()).unwrap();
+        let state =
+            RestartState { failover: Some(SavedState::default()), controller, ..RestartState::default() };
+        take().0.save(state, StoreRole::default(), u64::MAX);
+        assert_eq!(serde_json::to_value(take().1.controller).unwrap(), saved);
+    }
 
     #[test]
     fn the_state_of_a_graceful_restart_expires_with_it() {

@@ -22,6 +22,9 @@ pub struct SavedState {
     quorum_lost_ns: Option<u64>,
     #[serde(default)]
     had_quorum: bool,
+    /// Resources that have got another agent, or the lease in place of fencing.
+    #[serde(default)]
+    former_definitions: Vec<u8>,
 }
 
 impl Failover {
@@ -60,20 +63,22 @@ impl Failover {
         } = self;
         let own: u8 = context.config.own;
         let SavedResources { records, crash_loops, had_quorum } = executor.save();
-        let SavedStatus { absent: mut facts, members, quorum_lost_ns } = status.save(own);
+        let SavedStatus { absent: mut facts, members, quorum_lost_ns, former_definitions } = status.save(own);
         facts.extend(records.into_iter().map(|(key, record)| Fact::Record(own, key, record)));
         SavedState {
             report: StoredReport::with_marks(context.view, own, facts),
             members: StoredReport::new(context.view, members),
             had_quorum,
             quorum_lost_ns,
+            former_definitions,
             crash_loops,
         }
     }
 
     /// Takes the state of a graceful restart, after [`Self::recall_absent`] and the resources that were left running.
     pub fn restore(&mut self, saved: &SavedState) {
-        let SavedState { report, crash_loops, members, quorum_lost_ns, had_quorum } = saved.clone();
+        let SavedState { report, crash_loops, members, quorum_lost_ns, former_definitions, had_quorum } =
+            saved.clone();
         let mut records: Vec<(Key, Record)> = Vec::new();
         let mut absent: Vec<Fact> = Vec::new();
         for fact in report.read().unwrap_or_default().1 {
@@ -89,6 +94,7 @@ impl Failover {
             absent,
             members: members.read().unwrap_or_default().1,
             quorum_lost_ns,
+            former_definitions,
         });
     }
 }

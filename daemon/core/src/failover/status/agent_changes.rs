@@ -13,7 +13,7 @@ use crate::policy::status::Status;
 
 /// Each such resource, with the definitions of its former agent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AgentChanges(BTreeMap<String, Vec<Definition>>);
+pub(super) struct AgentChanges(pub(super) BTreeMap<String, Vec<Definition>>);
 
 impl AgentChanges {
     pub(super) fn note(&mut self, book: &Book, before: &Catalogue, after: &Catalogue) {

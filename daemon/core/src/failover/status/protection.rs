@@ -15,7 +15,7 @@ use crate::policy::status::{Instance, NodeState, Status};
 
 /// Each such resource, with the view of the change.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ProtectionChanges(BTreeMap<String, View>);
+pub(super) struct ProtectionChanges(pub(super) BTreeMap<String, View>);
 
 impl ProtectionChanges {
     pub(super) fn note(&mut self, before: &Catalogue, after: &Catalogue) {

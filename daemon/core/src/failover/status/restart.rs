@@ -1,10 +1,11 @@
 //! What the next daemon gets of the cluster status.
 
+use bytes::{Bytes, BytesMut};
 use ringbeat_common::view::View;
 
 use super::ClusterStatus;
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Fact, StoredReport};
+use crate::failover::message::{Fact, StoredReport, Wire};
 use crate::mutation::Mutation;
 
 /// What the state directory says of absent nodes.
@@ -31,6 +32,8 @@ pub(crate) struct SavedStatus {
     /// Absent nodes, locks and counts of losses.
     pub(crate) absent: Vec<Fact>,
     pub(crate) members: Vec<Fact>,
+    /// What earlier configurations mean to a plan, in the encoding of messages.
+    pub(crate) former_definitions: Vec<u8>,
     pub(crate) quorum_lost_ns: Option<u64>,
 }
 
@@ -69,14 +72,13 @@ impl ClusterStatus {
         let Self {
             book,
             absences,
+            protection,
+            agent_changes,
             // From the store and the state directory. The other members have what is not written yet.
             past: _,
             absent: _,
             // The wait for a watchdog begins anew, with the timeouts that the members report.
             watch: _,
-            // These bridge a change of the configuration until the nodes' records show it.
-            protection: _,
-            agent_changes: _,
             // The next start of a resource is logged without its former node.
             journal: _,
             // Of one view.
@@ -84,7 +86,11 @@ impl ClusterStatus {
             standby: _,
             events: _,
         } = self;
+        let mut former_definitions = BytesMut::new();
+        protection.0.put(&mut former_definitions);
+        agent_changes.0.put(&mut former_definitions);
         SavedStatus {
+            former_definitions: former_definitions.into(),
             absent: book.saved_facts(),
             members: book.member_pages(own),
             quorum_lost_ns: absences.quorum_lost_ns(),
@@ -92,7 +98,10 @@ impl ClusterStatus {
     }
 
     pub(crate) fn restore(&mut self, saved: SavedStatus) {
-        let SavedStatus { absent, members, quorum_lost_ns } = saved;
+        let SavedStatus { absent, members, former_definitions, quorum_lost_ns } = saved;
+        let mut bytes = Bytes::from(former_definitions);
+        self.protection.0 = Wire::take(&mut bytes).unwrap_or_default();
+        self.agent_changes.0 = Wire::take(&mut bytes).unwrap_or_default();
         self.absences.restore(quorum_lost_ns);
         self.book.recall_exact([members, absent].concat());
     }

@@ -118,7 +118,7 @@ impl FenceDevices {
             retries,
             powered_on,
             provisional,
-            // The restart waits for agents and for a fencing by hand. The coordinator dispatches any other again.
+            // The restart waits up to 30 s for agents and for a fencing by hand. The coordinator dispatches any other again.
             fencer: _,
             pending: _,
             orders: _,

@@ -52,6 +52,8 @@ pub(super) struct ProviderQueue {
     was_down: bool,
     /// When the budget has made up for all calls so far.
     spent_until_ns: u64,
+    /// The end of the previous daemon's pause after a refusal.
+    paused_until_ns: u64,
     test: StandbyTest,
 }
 
@@ -72,18 +74,23 @@ pub(crate) struct SavedBudget {
     spent_until_ns: u64,
     refusals: u64,
     was_down: bool,
+    paused_until_ns: u64,
 }
 
 impl ProviderQueue {
-    pub(super) const fn save(&self) -> SavedBudget {
+    pub(super) fn save(&self) -> SavedBudget {
         // The node's signals say which addresses are claimed. Calls and tests are repeated.
-        let Self { spent_until_ns, refusals, was_down, addresses: _, running: _, test: _ } = *self;
-        SavedBudget { spent_until_ns, refusals, was_down }
+        let Self { spent_until_ns, refusals, was_down, paused_until_ns, ref addresses, running: _, test: _ } =
+            *self;
+        let unclaimed =
+            addresses.values().flat_map(|address| &address.attempts).filter(|attempts| !attempts.is_held);
+        let next_ns: u64 = unclaimed.map(|attempts| attempts.due_ns).min().unwrap_or(0);
+        SavedBudget { spent_until_ns, refusals, was_down, paused_until_ns: paused_until_ns.max(next_ns) }
     }
 
     pub(super) fn restored(saved: SavedBudget) -> Self {
-        let SavedBudget { spent_until_ns, refusals, was_down } = saved;
-        Self { spent_until_ns, refusals, was_down, ..Self::default() }
+        let SavedBudget { spent_until_ns, refusals, was_down, paused_until_ns } = saved;
+        Self { spent_until_ns, refusals, was_down, paused_until_ns, ..Self::default() }
     }
 
     /// The budget, as the time for each call.
@@ -133,7 +140,7 @@ impl ProviderQueue {
             // Routine checks leave half of the burst to the others.
             let burst: u64 = if call.kind == CallKind::Routine { BURST / 2 } else { BURST };
             call.due_ns.max(if call.is_budgeted {
-                self.spent_until_ns.saturating_sub(burst * spacing_ns)
+                self.spent_until_ns.saturating_sub(burst * spacing_ns).max(self.paused_until_ns)
             } else {
                 0
             })
