@@ -180,13 +180,14 @@ impl DeviceMonitor {
 
     /// A fencing or a view has begun: the tests to cancel. They are repeated afterwards.
     pub(super) fn interrupt(&mut self) -> Vec<u64> {
-        let mut running: Vec<u64> = Vec::new();
+        self.devices.values_mut().filter_map(|tested| tested.order.take()).collect()
+    }
+
+    /// A failure that is not confirmed may be due to the session of a fencing.
+    pub(super) fn forget_unconfirmed(&mut self) {
         for tested in self.devices.values_mut() {
-            running.extend(tested.order.take());
-            // A failure that is not confirmed may be due to the fencing's session.
             tested.has_failed &= tested.report.as_ref().is_some_and(|report| report.error.is_some());
         }
-        running
     }
 
     /// Takes the outcome of a test. Whether it was one.

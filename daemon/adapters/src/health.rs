@@ -266,6 +266,7 @@ impl Health {
             self.turns.is_any_switching() && self.mutation != Mutation::PowerOnUnannounced;
         if (is_switching || is_fencing || is_announced) && self.mutation != Mutation::DeviceTestUnyielding {
             work.cancelled.extend(self.monitor.interrupt());
+            self.monitor.forget_unconfirmed();
         } else {
             let has_turn = |switch: &str, ticket: u64| {
                 self.turns.is_first(controller.nodes().own, switch, ticket)

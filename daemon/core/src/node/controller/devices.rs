@@ -1,6 +1,6 @@
 //! Fencing of other nodes: turns the steps of [`Fencer`] into runs of fence agents, and keeps the reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
@@ -12,6 +12,8 @@ use super::power_on::{PowerOn, PowerOnRetries};
 use crate::fencing::{Act, Answer, Fate, Fencer, Step};
 use crate::policy::desired::{Desired, FenceDevice};
 
+/// A power-on by hand waits so long for the members to cancel their tests of the device, in ns.
+const TESTS_END_NS: u64 = 200_000_000;
 const CONFIRMED: &str = "confirmed by an administrator";
 const UNCONFIGURED: &str = "the node is no longer configured";
 const STILL_HEARD: &str = "the device reports success, but the node's heartbeats are still received; check that the device \
@@ -68,6 +70,8 @@ pub struct FenceDevices {
     orders: BTreeMap<DeviceJob, DeviceOrder>,
     /// The runs for [`DeviceJob::PowerOn`] so far.
     power_on_count: u64,
+    /// Those that have yet to begin, each with its time.
+    queued: VecDeque<(u64, DeviceOrder)>,
     /// The last error for each target.
     faults: BTreeMap<u8, String>,
     /// By agent.
@@ -99,6 +103,7 @@ impl FenceDevices {
             powered_on: BTreeMap::new(),
             orders: BTreeMap::new(),
             power_on_count: 0,
+            queued: VecDeque::new(),
             faults: BTreeMap::new(),
             methods: BTreeMap::new(),
             power_off: PowerOffCheck::default(),
@@ -126,6 +131,7 @@ impl FenceDevices {
             power_off: _,
             rebooted: _,
             power_on_count: _,
+            queued: _,
             // From the node configuration and the agents' metadata.
             names: _,
             methods: _,
@@ -195,7 +201,7 @@ impl FenceDevices {
     }
 
     /// Asks all devices of a node, because it is not known which one has powered it off.
-    pub(super) fn power_on(&mut self, slot: u8, mut report: DeviceReport) -> Vec<DeviceOrder> {
+    pub(super) fn power_on(&mut self, slot: u8, mut report: DeviceReport, now_ns: u64) {
         let levels = self.fencer.desired().fence_levels(&report.node);
         let devices = levels.iter().flatten().filter(|device| !self.unfences(&device.name));
         let ids = (self.power_on_count..).map(DeviceJob::PowerOn);
@@ -214,7 +220,12 @@ impl FenceDevices {
         }
         self.orders.extend(orders.iter().map(|order| (order.id, order.clone())));
         self.powered_on.insert(slot, report);
-        orders
+        self.queued.extend(orders.into_iter().map(|order| (now_ns + TESTS_END_NS, order)));
+    }
+
+    /// When the next power-on by hand is due.
+    pub(super) fn next_power_on(&self) -> Option<u64> {
+        self.queued.front().map(|(due_ns, _)| *due_ns)
     }
 
     pub(super) fn answered(
@@ -278,6 +289,11 @@ impl FenceDevices {
     }
 
     pub(super) fn poll(&mut self, has_reports: bool, now_ns: u64) -> Option<DeviceStep> {
+        // A later fencing must not overtake it.
+        let is_fencing: bool = !self.pending.is_empty();
+        if let Some((_, order)) = self.queued.pop_front_if(|(due_ns, _)| *due_ns <= now_ns || is_fencing) {
+            return Some(DeviceStep::Run(order));
+        }
         if let Some(order) = self.retries.poll(has_reports, now_ns) {
             self.orders.insert(order.id, order.clone());
             return Some(DeviceStep::Run(order));
@@ -556,16 +572,16 @@ mod tests {
             |devices: &FenceDevices| devices.powered_on().map(|it| (it.is_done, it.text.clone())).last();
         for (answer, is_done, text) in [(Answer::Done, true, ""), (Answer::Failed, false, "ipmi: no answer")]
         {
-            let orders = devices.power_on(1, devices.report(1, "repaired", 0));
-            assert_eq!(
-                (orders.len(), orders[0].action, result(&devices)),
-                (1, On, Some((None, String::new())))
-            );
-            devices.answered(orders[0].id, answer, "no answer", 0, 0);
+            devices.power_on(1, devices.report(1, "repaired", 0), 0);
+            assert!(devices.is_switching() && devices.poll(true, 0).is_none(), "tests end first");
+            let Some(DeviceStep::Run(order)) = devices.poll(true, TESTS_END_NS) else { panic!("no order") };
+            assert_eq!((order.action, result(&devices)), (On, Some((None, String::new()))));
+            devices.answered(order.id, answer, "no answer", 0, 0);
             assert_eq!(result(&devices), Some((Some(is_done), text.to_owned())));
         }
         devices.fencer.configure(Arc::default());
-        assert!(devices.power_on(1, devices.report(1, "again", 0)).is_empty());
+        devices.power_on(1, devices.report(1, "again", 0), 0);
+        assert!(devices.poll(true, TESTS_END_NS).is_none());
         assert_eq!(result(&devices), Some((Some(false), "no fence device is configured for n2".to_owned())));
     }
 

@@ -292,7 +292,14 @@ impl Controller {
 
     /// When the next round is due. There is also one at least every second.
     pub fn next_timeout(&self) -> Option<u64> {
-        let fencing = self.devices.fencer.next_timeout().filter(|_| !self.unfencing.delays_fencing());
+        let fencing = self
+            .devices
+            .fencer
+            .next_timeout()
+            .into_iter()
+            .chain(self.devices.next_power_on())
+            .min()
+            .filter(|_| !self.unfencing.delays_fencing());
         let parts = [
             self.admin.next_timeout(self.now_ns),
             self.outages.next_timeout(),

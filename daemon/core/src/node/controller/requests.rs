@@ -144,8 +144,7 @@ impl Controller {
         {
             return Err(RequestError::BeingFenced(node));
         }
-        let orders = self.devices.power_on(slot, self.devices.report(slot, reason, self.wall_ms()));
-        self.outputs.extend(orders.into_iter().map(Output::Device));
+        self.devices.power_on(slot, self.devices.report(slot, reason, self.wall_ms()), self.now_ns);
         Ok(())
     }
 }
