@@ -9,7 +9,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `interface` | inputs, outputs and timers |
-//! | `transition` | when to plan, and which steps to dispatch |
+//! | `transition`, `recheck` | when to plan, and which steps to dispatch |
 //! | `limits`, `load` | what a partition may plan; how many actions may run at once |
 //! | `fencing` | which member fences, and when it retries |
 //! | `takeover` | prepared takeovers of floating IPs |
@@ -25,6 +25,7 @@ mod limits;
 mod load;
 mod meta;
 mod migration;
+mod recheck;
 mod takeover;
 mod transition;
 

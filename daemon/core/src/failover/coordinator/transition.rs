@@ -21,6 +21,7 @@ use super::limits::limit_plan;
 use super::load::Load;
 use super::meta::{Meta, meta_of_plan, meta_of_step};
 use super::migration::{is_source, is_target, possible_arrivals};
+use super::recheck::next_change_s;
 use super::takeover::Takeovers;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Key, Message, Order, action_of};
@@ -28,7 +29,7 @@ use crate::failover::news::News;
 use crate::failover::status::{ResourceChange, StatusSource};
 use crate::failover::told::Told;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Desired, Fence, Losses, NoQuorumPolicy, Role};
+use crate::policy::desired::{Action, Fence, NoQuorumPolicy, Role};
 use crate::policy::is_wish;
 use crate::policy::plan::{Placement, Plan, Step, Task};
 use crate::policy::status::{NodeState, Status};
@@ -41,8 +42,6 @@ const ORDERS_MAX: usize = 256;
 const PLANS_FREE: u32 = 16;
 /// How long it waits at first, and at the most, in ns.
 const AGAIN_NS: (u64, u64) = (100_000_000, 10_000_000_000);
-/// Between plans when nothing happens, in s: as often as the rules of the time may change, and without such rules.
-const RECHECK_S: (u64, u64) = (60, 900);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
@@ -688,30 +687,4 @@ fn is_alone(transition: &Transition, order: &Order, catalogue: &Catalogue) -> bo
         Task::Fence => needs_fencing,
         _ => false,
     })
-}
-
-/// In how many seconds something may have to be done because time has passed.
-fn next_change_s(desired: &Desired, status: &Status, losses: &BTreeMap<u8, Losses>) -> u64 {
-    let mut timeouts_s: Vec<u64> = desired
-        .metas()
-        .filter_map(|meta| meta.failure_timeout_ms)
-        .map(|timeout_ms| timeout_ms.div_ceil(1000))
-        .collect();
-    timeouts_s.sort_unstable();
-    timeouts_s.dedup();
-    let failures = status.instances.iter().filter_map(|instance| instance.last_failure);
-    let forgotten =
-        failures.flat_map(|last| timeouts_s.iter().map(move |timeout_s| last.0.saturating_add(*timeout_s)));
-    let expires = desired.locations.iter().filter_map(|location| location.expires).map(|moment| moment.0);
-    let steady_s = desired.cluster.node_failure_timeout_ms.div_ceil(1000);
-    let lost = losses.values().filter_map(|losses| losses.last).filter(|_| steady_s != 0);
-    let steady = lost.map(|last| last.0.saturating_add(steady_s));
-    let lock_s = desired.cluster.shutdown_lock_limit_ms.div_ceil(1000);
-    let unlocked =
-        status.locks.iter().filter(|_| lock_s != 0).map(|lock| lock.since.0.saturating_add(lock_s));
-    let rules = desired.locations.iter().any(|location| location.rule.is_some());
-    let usual_s = if rules { RECHECK_S.0 } else { RECHECK_S.1 };
-    let next =
-        forgotten.chain(steady).chain(expires).chain(unlocked).filter(|moment| *moment > status.now.0).min();
-    next.map_or(usual_s, |moment| (moment - status.now.0).min(usual_s))
 }
