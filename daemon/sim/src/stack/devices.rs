@@ -6,6 +6,7 @@ use ringbeat_core::policy::desired::FenceDevice;
 use crate::stack::Seed;
 use crate::stack::scenes::{FENCED, caught, holds};
 use crate::world::plan::{Fault, MS};
+use crate::world::story::Deed;
 
 /// One device for all nodes, or one entry for each outlet of the same switch. Their tests never rest.
 fn one_session(number: u64) -> Seed {
@@ -35,6 +36,14 @@ fn fenced_during_tests(number: u64) -> Seed {
     seed.with([(at_ms, 8000, Fault::Crash(0))])
 }
 
+/// The node that fences is no tester, so it holds no ticket. Its power-on outlasts a test and its confirmation.
+fn fenced_by_hand(number: u64) -> Seed {
+    let mut seed = one_session(2 * number);
+    seed.story.session_ns = Some(1900 * MS);
+    seed.story.deeds.push((seed.dice.within(1000, 6000) * MS, Deed::Fence(2, 0)));
+    seed
+}
+
 #[test]
 fn each_tester_gets_its_turn() {
     for number in 0..4 {
@@ -46,7 +55,8 @@ fn each_tester_gets_its_turn() {
 
 #[test]
 fn a_fencing_goes_before_the_tests() {
-    holds(60, fenced_during_tests);
+    holds(40, fenced_during_tests);
+    holds(20, fenced_by_hand);
 }
 
 #[test]
@@ -63,9 +73,5 @@ fn every_member_learns_of_a_dead_device() {
 caught! {
     device_tests_unordered: healthy_device by DeviceTestsUnordered in one_session;
     device_test_unyielding: test_yields by DeviceTestUnyielding in fenced_during_tests;
-    power_on_unannounced: healthy_device by PowerOnUnannounced in |number| {
-        let mut seed = fenced_during_tests(number);
-        seed.story.session_ns = Some(1900 * MS);
-        seed
-    };
+    power_on_unannounced: healthy_device by PowerOnUnannounced in fenced_by_hand;
 }
