@@ -188,7 +188,10 @@ impl ResetWorker {
         }
         let is_periodic = now >= self.scan_at && self.scans_periodically() && !self.skip_scan(now);
         let is_leaving = self.addresses.values().any(|it| it.is_leaving);
-        if is_periodic || is_leaving {
+        // A new daemon has not scanned yet, and would replace the members' lists with an empty one.
+        let is_replacing: bool = !self.group.has_backlog()
+            && self.addresses.values().any(|tracked| tracked.needs_repeat && tracked.announced.is_some());
+        if is_periodic || is_leaving || is_replacing {
             self.scan(now);
         }
         let has_backlog = self.group.has_backlog();
