@@ -50,7 +50,9 @@ impl Own {
     fn has_other_agent(&self, key: &Key, catalogue: &Catalogue) -> bool {
         // Otherwise the probe and this comparison may use different configurations, and never agree.
         let can_read: bool = self.traits.unread == Version::default();
-        can_read
+        // The probes cause a new plan, which without quorum would not start the stopped resource again.
+        self.quorate
+            && can_read
             && self.definitions.get(key).is_some_and(|former| catalogue.has_other_agent(former))
             && catalogue.is_probed(key)
     }
