@@ -23,7 +23,14 @@ const MODULES: [(LogSubsystem, &[&str]); 6] = [
     (LogSubsystem::Ring, &["ringbeatd::ring", "ringbeat_core::node::replication"]),
     (
         LogSubsystem::Failover,
-        &["ringbeatd::failover", "ringbeatd::address", "ringbeat_agents", "ringbeat_core::node::controller"],
+        &[
+            "ringbeatd::failover",
+            "ringbeatd::address",
+            "ringbeat_adapters",
+            "ringbeat_agents",
+            "ringbeat_core::failover",
+            "ringbeat_core::node::controller",
+        ],
     ),
     (LogSubsystem::Corosync, &["ringbeat_corosync", "ringbeatd::corosync", "ringbeatd::pacemaker"]),
 ];
