@@ -323,4 +323,22 @@ pub enum Mutation {
     BudgetForgotten,
     /// A graceful restart loses a survivor's unstored fence devices.
     DevicesForgotten,
+    /// A hold also protects a gated instance of a resource that serves on another node.
+    LeftoverHeld,
+    /// A floating IP of a node in maintenance is not put back after a restart of its daemon.
+    AddressNotRestored,
+    /// A floating IP that was lost and has returned during a hold still counts as failed.
+    HeldFailureKept,
+    /// One new daemon ends a cluster stop, although others have never stopped.
+    AnyDaemonEndsStop,
+    /// A drill goes on after a later command.
+    DrillOverrules,
+    /// A drill waits for a claim without a time limit.
+    DrillAwaitsClaim,
+    /// After many plans in a row the coordinator pauses, for all resources.
+    CoordinatorPaused,
+    /// A node to which a live migration may still be under way counts as empty once it has left.
+    ArrivalIgnored,
+    /// A node that is left out of a view during its graceful restart is fenced.
+    RestartingFenced,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::message::{COPIES_SOUGHT, Definition, Key, Record, Staleness, Version};
 use super::news::News;
 use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
+use crate::policy::hold::ResourceHold;
 use crate::policy::status::Failed;
 
 /// One desired state.
@@ -195,9 +196,9 @@ impl Catalogue {
 
     /// Whether it is configured, and the cluster starts and stops it on this node.
     pub(super) fn is_managed_on(&self, name: &str, node: &str) -> bool {
-        self.resource(name)
-            .is_some_and(|it| it.meta.is_managed != Some(false) && it.meta.maintenance != Some(true))
-            && !self.desired.nodes.iter().any(|it| it.maintenance && it.name == node)
+        let is_maintained: bool =
+            self.desired.nodes.iter().any(|found| found.maintenance && found.name == node);
+        self.resource(name).is_some_and(|resource| ResourceHold::of(&resource.meta, is_maintained).is_none())
     }
 
     /// A probe without a timeout of its own gets at least that of the most frequent monitor, as in Pacemaker.
@@ -242,9 +243,12 @@ impl Catalogue {
         key.copy.is_some() != self.resources.get(&key.resource).is_some_and(|entry| entry.unique)
     }
 
+    pub(super) fn is_address(&self, name: &str) -> bool {
+        self.resource(name).is_some_and(|resource| resource.kind == Some(Kind::Address))
+    }
+
     pub(super) fn is_leased_address(&self, name: &str) -> bool {
-        self.resource(name).is_some_and(|it| it.kind == Some(Kind::Address))
-            && self.fence(name) == Some(Fence::Lease)
+        self.is_address(name) && self.fence(name) == Some(Fence::Lease)
     }
 
     pub(super) fn has_leased_address(&self) -> bool {

@@ -163,6 +163,8 @@ pub enum Input {
     },
     /// An address that was reported as running is not here. That is no failure.
     Abandoned(Key),
+    /// An address that has failed during a hold works again. That failure no longer counts.
+    Recovered(Key),
     /// An agent has set an attribute of this node, or taken it back.
     Attribute {
         /// Its name.

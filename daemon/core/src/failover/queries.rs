@@ -12,6 +12,7 @@ use super::message::{Definition, Key, Record, Traits};
 use super::status::StatusSource;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Fence, Resource, Role};
+use crate::policy::hold::ResourceHold;
 use crate::policy::signal::{NodeSignal, SignalKind, SignalName};
 
 /// Read access to this node's resources and to the cluster status.
@@ -63,6 +64,16 @@ impl<'a> Member<'a> {
         let mut nodes = known.iter().flat_map(|known| &known.desired.nodes);
         let own = self.context.config.peers.get(&self.context.config.own);
         own.is_some_and(|own| nodes.any(|node| node.name == own.name && node.maintenance))
+    }
+
+    /// The hold on this node's instance of a resource.
+    pub fn hold(self, name: &str) -> Option<ResourceHold> {
+        ResourceHold::of(&self.source.known()?.resource(name)?.meta, self.is_maintained())
+    }
+
+    /// The floating IPs that have failed here after their start, and that no action is recovering.
+    pub fn lost_addresses(self) -> impl Iterator<Item = (&'a Key, &'a Resource)> {
+        self.executor.lost_addresses()
     }
 
     /// Whether the view has quorum.
@@ -323,7 +334,10 @@ impl<'a> Member<'a> {
     /// Whether there is a reason to use the stored configuration. A node that has merely booted has none, and its probes could
     /// fail because its network or storage is not up yet.
     pub fn needs_configuration(self) -> bool {
-        self.context.authority.was_active || self.executor.has_active() || self.context.authority.is_presumed
+        self.context.authority.was_active
+            || self.executor.has_active()
+            || self.executor.awaits_release()
+            || self.context.authority.is_presumed
     }
 
     /// The parameters that running resources can reload, by node and resource.

@@ -88,6 +88,7 @@ impl Failover {
             Input::Left { key, is_gated, definition, is_unfinished } => {
                 ExecutorInput::Left { key, is_gated, definition, is_unfinished }
             }
+            Input::Recovered(key) => ExecutorInput::Recovered(key),
             Input::Abandoned(key) => ExecutorInput::Abandoned(key),
             Input::Watchdog { is_armed } => ExecutorInput::Watchdog { is_armed },
             Input::Leaving => ExecutorInput::Leaving,

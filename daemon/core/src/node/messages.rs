@@ -114,6 +114,8 @@ pub enum ToController {
         machines: u64,
         /// Those whose daemon runs.
         daemons: u64,
+        /// Those that this node hears in a graceful restart.
+        restarting: u64,
     },
     /// A peer has a new incarnation.
     Restarted(u8),

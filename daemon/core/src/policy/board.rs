@@ -10,9 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::bond::Bond;
 use super::desired::{Clone as CloneOf, Desired, Discovery, Fence, MultipleActive, Resource, Role};
+use super::hold::ResourceHold;
 use super::plan::Wait;
 use super::score::Score;
 use super::status::{Instance, Lock, NodeState, Status};
+use crate::mutation::Mutation;
 
 pub(super) type HostId = usize;
 pub(super) type UnitId = usize;
@@ -41,6 +43,7 @@ pub(super) struct Board<'a> {
     pub(super) remarks: Vec<String>,
     /// How many placements wait for the one in progress.
     pub(super) depth: u32,
+    pub(super) mutation: Mutation,
 }
 
 /// A node.
@@ -156,8 +159,13 @@ pub(super) struct Unit {
     pub(super) critical: bool,
     pub(super) minds_health: bool,
     pub(super) managed: bool,
-    /// It is not even watched.
-    pub(super) maintained: bool,
+    /// The hold on all of its instances.
+    pub(super) hold: Option<ResourceHold>,
+    /// The kernel silences it on a node whose daemon has ended: it is lease-protected, or a floating IP.
+    pub(super) has_gate: bool,
+    /// See [`hold`](super::hold) for these two.
+    pub(super) leftovers: BTreeSet<HostId>,
+    pub(super) anchor: Option<(UnitId, HostId)>,
     /// Nobody touches it until somebody cleans up, for this reason.
     pub(super) blocked: Option<&'static str>,
     /// It is blocked by a failure or by `multiple_active`, or waits on a lost host, and may still be running.
@@ -248,6 +256,7 @@ pub(super) enum Cause {
     TargetRole,
     TooActive,
     ShutGate,
+    ProviderUnreachable,
 }
 
 /// Why a unit is where it is.
@@ -291,6 +300,8 @@ pub(super) enum Reason {
     Taken(UnitId),
     /// Something that is not managed needs it.
     Held(UnitId),
+    /// It has to run with this held instance.
+    Anchored(UnitId),
 }
 
 impl Board<'_> {

@@ -11,8 +11,10 @@ use super::desired::{
     Action, Clone as CloneOf, Desired, Discovery, Fence, Group, Kind, Meta, MultipleActive, NoQuorumPolicy,
     Node, OnFail, Operation, Resource, Role,
 };
+use super::hold::ResourceHold;
 use super::score::Score;
 use super::status::{Failed, Instance, Migration, NodeState, Status};
+use crate::mutation::Mutation;
 
 /// A stop that fails, and is not to fence its node, is tried until the resource has failed so often there.
 const STOPS_MAX: u32 = 3;
@@ -21,7 +23,12 @@ const IN_STANDBY: &str = "is in standby";
 
 impl<'a> Board<'a> {
     /// The migrations of `stranded` are not gone on with.
-    pub(super) fn new(desired: &'a Desired, status: &'a Status, stranded: &[UnitId]) -> Self {
+    pub(super) fn new(
+        desired: &'a Desired,
+        status: &'a Status,
+        stranded: &[UnitId],
+        mutation: Mutation,
+    ) -> Self {
         let templates: BTreeMap<&str, &Resource> =
             desired.templates.iter().map(|template| (template.name.as_str(), template)).collect();
         let whole = |resource: &'a Resource| {
@@ -44,6 +51,7 @@ impl<'a> Board<'a> {
             waits: Vec::new(),
             remarks: Vec::new(),
             depth: 0,
+            mutation,
         };
         board.add_records();
         board.add_units();
@@ -51,7 +59,9 @@ impl<'a> Board<'a> {
         board.judge_hosts();
         board.mark_costly();
         board.apply_grace();
+        board.find_leftovers();
         board.add_activity(stranded);
+        board.find_anchors();
         board
     }
 
@@ -201,7 +211,9 @@ impl<'a> Board<'a> {
         self.units[unit].fence = fence;
         // A group or the defaults may say it for all kinds, and only this one knows the actions.
         self.units[unit].migrates &= self.resources[resource].kind == Some(Kind::Ocf);
-        if self.units[unit].fence == Fence::Lease && meta.multiple_active.is_none() {
+        self.units[unit].has_gate =
+            fence == Fence::Lease || self.resources[resource].kind == Some(Kind::Address);
+        if self.units[unit].has_gate && meta.multiple_active.is_none() {
             // One at the most got past its gate, and that one did no harm.
             self.units[unit].multiple = MultipleActive::StopUnexpected;
         }
@@ -218,7 +230,7 @@ impl<'a> Board<'a> {
     ) -> UnitId {
         let cluster = &self.desired.cluster;
         let hosts = self.hosts.len();
-        let maintenance = cluster.maintenance_mode || meta.maintenance == Some(true);
+        let hold: Option<ResourceHold> = ResourceHold::of(meta, cluster.maintenance_mode);
         // A copy can always be promoted unless it is said that it must not; so `promoted` and `started` say nothing.
         let next = match meta.target_role {
             Some(Role::Stopped) => Some(Role::Stopped),
@@ -246,8 +258,11 @@ impl<'a> Board<'a> {
             migrates: meta.allow_migrate.unwrap_or(false),
             minds_health: meta.allow_unhealthy_nodes != Some(true),
             critical: meta.critical.unwrap_or(true),
-            managed: !maintenance && meta.is_managed.unwrap_or(true),
-            maintained: maintenance,
+            managed: hold.is_none(),
+            hold,
+            has_gate: false,
+            leftovers: BTreeSet::new(),
+            anchor: None,
             blocked: None,
             stuck: false,
             waiting: false,
@@ -422,15 +437,15 @@ impl<'a> Board<'a> {
             }
         }
         let hosts = &self.hosts;
-        for unit in self.units.iter_mut().filter(|unit| unit.fence == Fence::Lease) {
-            unit.active.sort_by_key(|host| hosts[*host].silent);
+        for unit in self.units.iter_mut().filter(|unit| unit.has_gate) {
+            unit.active.sort_by_key(|host| (unit.leftovers.contains(host), hosts[*host].silent));
         }
         for top in self.top.clone() {
             self.gather_activity(top);
         }
     }
 
-    fn records_of(&self, single: UnitId) -> Vec<Record<'a>> {
+    pub(super) fn records_of(&self, single: UnitId) -> Vec<Record<'a>> {
         self.units[single].resource.map(|resource| self.records[resource].clone()).unwrap_or_default()
     }
 
@@ -467,7 +482,7 @@ impl<'a> Board<'a> {
     }
 
     /// Whether a single has to be taken for running where a record says so.
-    fn counts(&self, single: UnitId, record: Record<'_>) -> bool {
+    pub(super) fn counts(&self, single: UnitId, record: Record<'_>) -> bool {
         let begun = matches!(record.instance.in_flight, Some(Action::Start));
         let runs = record.instance.role.is_active() || begun;
         let host = &self.hosts[record.host];
@@ -496,7 +511,7 @@ impl<'a> Board<'a> {
         let on_fail =
             if resists && on_fail == Some(OnFail::Demote) { Some(OnFail::Restart) } else { on_fail };
         let forgotten = self.is_forgotten(self.units[single].failure_timeout_ms, instance);
-        let maintained = self.hosts[host].maintenance;
+        let is_held: bool = self.is_held_on(single, host);
         // Fencing stops what a failure has blocked.
         let is_fenced = self.hosts[host].fence.is_some();
         let promotable = self.copies(single).is_some_and(|(_, copies)| copies.promotable);
@@ -517,7 +532,7 @@ impl<'a> Board<'a> {
         unit.waiting |= is_waiting;
         // It may still be using what it is ordered after.
         unit.stuck |= is_waiting && is_lost;
-        unit.managed &= !maintained && !is_waiting;
+        unit.managed &= !is_held && !is_waiting;
         unit.failed |= instance.migration.is_some_and(Migration::is_partial);
         match on_fail {
             // One that is to stay stopped is kept from everywhere, wherever it failed.
@@ -549,9 +564,7 @@ impl<'a> Board<'a> {
     /// It is silent on this host, which was away, and serves on another one.
     fn is_superseded(&self, single: UnitId, host: HostId) -> bool {
         let unit = &self.units[single];
-        let yields = unit.fence == Fence::Lease
-            && unit.multiple == MultipleActive::StopUnexpected
-            && unit.copy.is_none();
+        let yields = unit.has_gate && unit.multiple == MultipleActive::StopUnexpected && unit.copy.is_none();
         let serves = |other: &Record<'_>| !self.hosts[other.host].silent && self.counts(single, *other);
         yields && self.hosts[host].silent && self.records_of(single).iter().any(serves)
     }

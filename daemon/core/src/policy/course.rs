@@ -5,7 +5,7 @@
 //! restarts with it. That is repeated until nothing changes.
 
 use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
-use super::desired::{Action, Fence, MultipleActive, OrderKind, Role};
+use super::desired::{Action, MultipleActive, OrderKind, Role};
 use super::status::Changed;
 use super::turn::Turn;
 
@@ -169,7 +169,7 @@ impl Board<'_> {
         let found = &self.units[unit];
         let is_there = course.host.is_some_and(|host| found.active.contains(&host));
         // The stop of a surplus instance behind a closed gate does not disturb the one that stays.
-        let is_undisturbed = found.fence == Fence::Lease && course.restart.is_none();
+        let is_undisturbed = found.has_gate && course.restart.is_none();
         let is_left = is_there && (!found.managed || is_undisturbed);
         (self.rests(unit, course) || is_left) && promoted && course.role >= role
     }
@@ -390,6 +390,9 @@ impl Board<'_> {
                 }
                 for first in turn.firsts.iter().flatten() {
                     let unit = &self.units[*first];
+                    if matches!(unit.reason, Reason::Anchored(_)) {
+                        continue;
+                    }
                     // Nor does a member start under one that cannot be restarted.
                     let starts = is_inner && unit.active.is_empty() && courses[*first].host.is_some();
                     if starts && held[*first].is_none() {

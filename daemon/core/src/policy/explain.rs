@@ -82,6 +82,12 @@ impl Board<'_> {
             Reason::Taken(other) => {
                 return format!("{} uses the same address and has not stopped", self.units[other].name);
             }
+            Reason::Anchored(anchor) => {
+                return format!(
+                    "it has to run with {}, which is unmanaged or in maintenance",
+                    self.units[anchor].name
+                );
+            }
             Reason::Held(then) => {
                 let then = &self.units[then];
                 let state = if then.waiting { "waits for an unreachable node" } else { "is not managed" };
@@ -283,6 +289,7 @@ impl Board<'_> {
             Cause::ShutGate => {
                 "its gate is shut while an unmanaged or blocked resource runs twice".to_string()
             }
+            Cause::ProviderUnreachable => "the preferred node cannot reach the provider".to_string(),
             Cause::TooActive => "active on multiple nodes".to_string(),
         }
     }

@@ -6,6 +6,7 @@
 
 use super::board::{HostId, UnitId};
 use super::desired::{Action, Kind, Role};
+use super::hold::ResourceHold;
 use super::plan::Task;
 use super::steps::Drawing;
 
@@ -42,7 +43,10 @@ impl Drawing<'_, '_> {
         }
         // A node that cannot read what is wanted may not know what to look for.
         let there = &board.hosts[host];
-        let untouched = found.maintained || there.maintenance || there.leaving || there.outdated;
+        let untouched = found.hold == Some(ResourceHold::Maintenance)
+            || there.maintenance
+            || there.leaving
+            || there.outdated;
         let wanted = if comes || untouched { &[][..] } else { intervals };
         // A stop ends all that there were.
         let known = board.record(unit, host).filter(|_| !is_active);

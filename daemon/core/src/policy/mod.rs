@@ -9,8 +9,9 @@
 //! |---|---|
 //! | `board`, `build` | which nodes and resources are there, and what became of them? |
 //! | `grace` | which resources wait for an unreachable node? |
-//! | `criteria`, `gateways`, `failback` | what speaks for each node? |
-//! | `bond`, `inherit`, `merge` | what do resources want of one another? |
+//! | `hold` | which instances does a maintenance protect? |
+//! | `criteria`, `gateways`, `failback`, `provider` | what speaks for each node? |
+//! | `bond`, `inherit`, `merge`, `ties` | what do resources want of one another? |
 //! | `place`, `copies`, `capacity`, `promotion` | where does each go, and in which role? |
 //! | `turn`, `course` | who waits for whom, and can it be done? |
 //! | `address` | who has an address that another one is to have? |
@@ -37,6 +38,7 @@ mod failback;
 mod gateways;
 mod grace;
 mod graph;
+pub mod hold;
 mod inherit;
 mod lookout;
 mod merge;
@@ -46,18 +48,20 @@ mod place;
 pub mod plan;
 mod preference;
 mod promotion;
+mod provider;
 pub mod scene;
 pub mod score;
 mod shut_gate;
 pub mod signal;
 pub mod status;
 mod steps;
+mod ties;
 mod turn;
 pub mod utilization;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use board::{Board, Shape};
+use board::{Board, Cause, HostId, Shape, UnitId};
 use course::Course;
 use desired::Desired;
 pub(crate) use explain::is_wish;
@@ -67,17 +71,25 @@ pub use plan::{Failback, Placement, Plan, Step, Task};
 pub use score::Score;
 pub use status::Status;
 use steps::Drawing;
+pub(crate) use ties::independent_of;
 use turn::Turn;
+
+use crate::mutation::Mutation;
 
 /// Plans for a desired state without [faults](Desired::check) from what is true now.
 pub fn plan(desired: &Desired, status: &Status) -> Plan {
-    plan_with(desired, status, &|_| false)
+    plan_with(desired, status, &|_| false, Mutation::None)
 }
 
 /// The same for the coordinator, which knows the failbacks whose delay has passed.
-pub fn plan_with(desired: &Desired, status: &Status, is_due: &dyn Fn(&Failback) -> bool) -> Plan {
+pub fn plan_with(
+    desired: &Desired,
+    status: &Status,
+    is_due: &dyn Fn(&Failback) -> bool,
+    mutation: Mutation,
+) -> Plan {
     let desired = &*utilization::effective(desired, status);
-    let (mut board, turns, courses, failbacks) = place(desired, status, is_due);
+    let (mut board, turns, courses, failbacks) = place(desired, status, is_due, mutation);
     let (steps, broken) = Drawing::new(&board, &courses).finish(&turns);
     for constraint in broken {
         let name = desired.orders.get(constraint).map(|order| order.name.as_str());
@@ -109,14 +121,14 @@ pub fn plan_with(desired: &Desired, status: &Status, is_due: &dyn Fn(&Failback) 
 /// and where they come from. No lines: there is no such resource.
 pub fn explain(desired: &Desired, status: &Status, resource: &str) -> Vec<String> {
     let desired = &*utilization::effective(desired, status);
-    let (board, _, courses, _) = place(desired, status, &|_| false);
+    let (board, _, courses, _) = place(desired, status, &|_| false, Mutation::None);
     board.explain(resource, &courses)
 }
 
 /// By resource without a node: each member, and what keeps the resource from it.
 pub fn exclusions(desired: &Desired, status: &Status) -> BTreeMap<String, Vec<(String, String)>> {
     let desired = &*utilization::effective(desired, status);
-    let (board, _, courses, _) = place(desired, status, &|_| false);
+    let (board, _, courses, _) = place(desired, status, &|_| false, Mutation::None);
     board.exclusions(&courses)
 }
 
@@ -124,24 +136,31 @@ fn place<'a>(
     desired: &'a Desired,
     status: &'a Status,
     is_due: &dyn Fn(&Failback) -> bool,
+    mutation: Mutation,
 ) -> (Board<'a>, Vec<Turn>, Vec<Course>, Vec<Failback>) {
     // Whether a migration can go on shows only once all are placed. Each further round has one fewer at the least.
     let (mut stranded, mut delayed, mut failbacks) = (Vec::new(), Vec::new(), Vec::new());
     let mut exempt = Vec::new();
+    let mut unclaimable: BTreeSet<UnitId> = BTreeSet::new();
     loop {
-        let mut board = Board::new(desired, status, &stranded);
+        let mut board = Board::new(desired, status, &stranded, mutation);
         board.apply_criteria();
         board.avoid_shut_gates();
         board.apply_gateways(&exempt);
         delayed.iter().for_each(|unit| board.delay_failback(*unit));
+        for address in &unclaimable {
+            let holder: HostId = board.units[*address].active[0];
+            board.add(*address, holder, Score::INFINITY, Cause::ProviderUnreachable);
+        }
         board.place_all();
-        let count = delayed.len() + exempt.len();
+        let count = delayed.len() + exempt.len() + unclaimable.len();
+        unclaimable.extend(board.unclaimable_moves());
         exempt.extend(board.stranded_by_gateways());
         for (unit, failback) in board.failbacks() {
             delayed.extend((!is_due(&failback) && !delayed.contains(&unit)).then_some(unit));
             failbacks.push(failback);
         }
-        if delayed.len() + exempt.len() > count {
+        if delayed.len() + exempt.len() + unclaimable.len() > count {
             continue;
         }
         let turns = board.turns();

@@ -239,6 +239,9 @@ impl Board<'_> {
             let reason = stop.map_or(Reason::NoLease, |(reason, _)| reason);
             return self.finish(unit, here, reason, true);
         }
+        if stop.is_none() && self.place_by_anchor(unit) {
+            return;
+        }
         if let Some(host) = self.serving(unit) {
             return self.finish(unit, Some(host), Reason::Serves, false);
         }
@@ -258,7 +261,7 @@ impl Board<'_> {
     fn serving(&self, unit: UnitId) -> Option<HostId> {
         let found = &self.units[unit];
         let [first, .., last] = found.active[..] else { return None };
-        let yields = found.fence == Fence::Lease && found.multiple == MultipleActive::StopUnexpected;
+        let yields = found.has_gate && found.multiple == MultipleActive::StopUnexpected;
         let differ = !self.hosts[first].silent && self.hosts[last].silent;
         (yields && differ && self.welcomes(first, found.scores[first])).then_some(first)
     }

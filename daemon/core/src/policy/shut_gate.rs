@@ -12,7 +12,10 @@ impl Board<'_> {
     /// No plan stops a resource that is unmanaged or blocked, so the others could not be reached on such a node.
     pub(super) fn avoid_shut_gates(&mut self) {
         let is_doubled = |unit: &&Unit| {
-            is_gated(unit) && !unit.managed && unit.active.iter().filter(|it| self.is_here(**it)).count() > 1
+            is_gated(unit)
+                && !unit.managed
+                && unit.active.iter().filter(|it| self.is_here(**it) && !unit.leftovers.contains(it)).count()
+                    > 1
         };
         let hosts = self.units.iter().filter(is_doubled).flat_map(|unit| unit.active.iter().copied());
         let shut: Vec<HostId> = hosts.filter(|host| self.hosts[*host].silent).collect();

@@ -32,10 +32,14 @@ pub enum NodeSignal {
     RoutingError { resource: String, error: String },
     /// A notify script for MASTER may end, or may have ended, after that of the next holder.
     LateMaster { resource: String },
-    /// The notify scripts of a drill's step have not all succeeded.
+    /// The notify scripts of a drill's step have not all succeeded, or its claims fail.
     DrillScripts(DrillScripts),
     /// An operation has reached a phase that no majority could store. `unstopped` has a bit for each slot.
     Operation { id: u64, phase: OperationPhase, unstopped: u64 },
+    /// The daemon has not been started anew since the cluster was stopped.
+    ClusterStopped,
+    /// The node hears these peers outside the view in a graceful restart.
+    RestartingPeers { slots: u64 },
 }
 
 /// The state of a node's notify scripts for the resources of a step, unless all have succeeded.
@@ -59,6 +63,8 @@ pub enum SignalKind {
     LateMaster,
     DrillScripts,
     Operation,
+    ClusterStopped,
+    RestartingPeers,
 }
 
 /// Which later daemon of the node starts with a signal. A reboot ends all signals.
@@ -84,7 +90,7 @@ pub enum SignalChange {
 }
 
 impl SignalKind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 10] = [
         Self::Gateways,
         Self::Claimed,
         Self::Claiming,
@@ -93,13 +99,17 @@ impl SignalKind {
         Self::LateMaster,
         Self::DrillScripts,
         Self::Operation,
+        Self::ClusterStopped,
+        Self::RestartingPeers,
     ];
 
     /// The kind for which the name of an attribute is reserved.
     pub fn of(attribute: &str) -> Option<Self> {
         attribute.strip_prefix('#')?;
         Self::ALL.into_iter().find(|kind| match kind {
-            Self::Gateways | Self::DrillScripts => attribute == kind.prefix(),
+            Self::Gateways | Self::DrillScripts | Self::ClusterStopped | Self::RestartingPeers => {
+                attribute == kind.prefix()
+            }
             _ => attribute.starts_with(kind.prefix()),
         })
     }
@@ -112,7 +122,9 @@ impl SignalKind {
             | Self::Claiming
             | Self::ClaimError
             | Self::RoutingError
-            | Self::DrillScripts => SignalLifetime::GracefulRestart,
+            | Self::DrillScripts
+            | Self::ClusterStopped
+            | Self::RestartingPeers => SignalLifetime::GracefulRestart,
             Self::LateMaster | Self::Operation => SignalLifetime::Resources,
         }
     }
@@ -137,6 +149,8 @@ impl SignalKind {
             Self::LateMaster => "#late-master-",
             Self::DrillScripts => "#drill-scripts",
             Self::Operation => "#operation-",
+            Self::ClusterStopped => "#cluster-stopped",
+            Self::RestartingPeers => "#restarting-peers",
         }
     }
 }
@@ -167,6 +181,10 @@ impl NodeSignal {
             Self::LateMaster { resource } => (SignalKind::LateMaster.about(resource), "1"),
             Self::DrillScripts(DrillScripts::Running) => (SignalKind::DrillScripts.name(), "running"),
             Self::DrillScripts(DrillScripts::Failed) => (SignalKind::DrillScripts.name(), "failed"),
+            Self::ClusterStopped => (SignalKind::ClusterStopped.name(), "1"),
+            Self::RestartingPeers { slots } => {
+                return (SignalKind::RestartingPeers.name(), slots.to_string());
+            }
             Self::Operation { id, phase, unstopped } => {
                 let number: usize = PHASES.iter().position(|known| known == phase).unwrap_or(PHASES.len());
                 (SignalKind::Operation.about(&format!("{id}-{number}-{unstopped}")), "1")
@@ -192,6 +210,8 @@ impl NodeSignal {
             (SignalKind::LateMaster, _) => Self::LateMaster { resource: subject },
             (SignalKind::DrillScripts, "failed") => Self::DrillScripts(DrillScripts::Failed),
             (SignalKind::DrillScripts, _) => Self::DrillScripts(DrillScripts::Running),
+            (SignalKind::ClusterStopped, _) => Self::ClusterStopped,
+            (SignalKind::RestartingPeers, _) => Self::RestartingPeers { slots: value.parse().ok()? },
             (SignalKind::Operation, _) => {
                 let (id, rest) = subject.split_once('-')?;
                 let (number, unstopped) = rest.split_once('-')?;

@@ -9,6 +9,7 @@ use super::board::{Board, Host, HostId, Shape, UnitId};
 use super::course::Course;
 use super::desired::{Action, Discovery, Fence, Kind, Operation, OrderKind, PlacementStrategy, Role};
 use super::graph::{Graph, StepId};
+use super::hold::ResourceHold;
 use super::plan::{Step, Task};
 use super::status::{Changed, Instance, NodeState};
 use super::turn::{Turn, opposite};
@@ -196,6 +197,10 @@ impl<'b, 'a> Drawing<'b, 'a> {
         let board = self.board;
         let (found, course) = (&board.units[unit], &self.courses[unit]);
         if !found.managed || course.held.is_some() {
+            for host in found.leftovers.iter().filter(|host| board.hosts[**host].fence.is_none()) {
+                let stop: StepId = self.act(unit, *host, Task::Stop, "it serves on another node".to_string());
+                self.deeds[unit].leaves.push((*host, stop));
+            }
             return self.add_watch(unit, None);
         }
         let mut deeds = Deeds::default();
@@ -366,7 +371,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         if !board.is_here(host) || board.hosts[host].fence.is_some() {
             return;
         }
-        let untouched = found.maintained || board.hosts[host].maintenance;
+        let untouched = found.hold == Some(ResourceHold::Maintenance) || board.hosts[host].maintenance;
         let rests = board.rests(unit, course);
         let running: Vec<u64> = match board.record(unit, host) {
             Some(instance) if rests || !found.managed => instance.monitors.clone(),

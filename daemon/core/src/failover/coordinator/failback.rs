@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::mutation::Mutation;
 use crate::policy::desired::Desired;
 use crate::policy::{self, Failback, Plan, Status};
 
@@ -10,8 +11,13 @@ use crate::policy::{self, Failback, Plan, Status};
 pub(super) struct FailbackTimers(BTreeMap<Failback, u64>);
 
 impl FailbackTimers {
-    pub(super) fn plan(&self, desired: &Desired, status: &Status, now_ns: u64) -> Plan {
-        policy::plan_with(desired, status, &|it| self.0.get(it).is_some_and(|due_ns| *due_ns <= now_ns))
+    pub(super) fn plan(&self, desired: &Desired, status: &Status, mutation: Mutation, now_ns: u64) -> Plan {
+        policy::plan_with(
+            desired,
+            status,
+            &|it| self.0.get(it).is_some_and(|due_ns| *due_ns <= now_ns),
+            mutation,
+        )
     }
 
     /// Starts the clocks of new failbacks, drops those that the plan no longer wants, and returns when the next is due.

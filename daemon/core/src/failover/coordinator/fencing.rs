@@ -3,7 +3,9 @@
 use super::interface::{Outbox, Timer};
 use crate::failover::message::Version;
 use crate::failover::status::StatusSource;
+use crate::mutation::Mutation;
 use crate::policy::plan::{Plan, Task};
+use crate::policy::signal::{NodeSignal, SignalKind};
 
 /// The first and the longest pause after `stonith_max_attempts` failures, in s.
 const RETRY_S: (u64, u64) = (5, 60);
@@ -69,4 +71,15 @@ pub(super) fn who_fences(source: StatusSource<'_>, slot: u8, plan: &Plan) -> Opt
         able.retain(|slot| !source.cannot_read(*slot));
     }
     able.get(fence_failures(source, slot) as usize % able.len().max(1)).copied()
+}
+
+/// Whether a member hears this absent node in a graceful restart, after which it will join.
+pub(super) fn is_restarting(source: StatusSource<'_>, target: u8) -> bool {
+    let name: &str = SignalKind::RestartingPeers.prefix();
+    let members = source.book.nodes.iter().filter(|(slot, _)| source.context.view.has(**slot));
+    let mut signals =
+        members.filter_map(|(_, node)| NodeSignal::decode(name, node.standing.traits.attributes.get(name)?));
+    source.context.mutation != Mutation::RestartingFenced
+        && signals
+            .any(|signal| matches!(signal, NodeSignal::RestartingPeers { slots } if slots >> target & 1 == 1))
 }

@@ -50,7 +50,7 @@ pub(crate) enum CoordinatorOutput {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// Plans that lead to nothing but new plans are made more and more slowly.
+    /// The pause of a repeated action is over.
     Again,
     /// Something depends on the time: a ban ends, a failure is forgotten.
     Recheck,

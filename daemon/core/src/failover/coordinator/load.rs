@@ -4,12 +4,16 @@
 
 use ringbeat_common::limits::NODES_MAX;
 
+use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Key, Order, Record, action_of};
 use crate::failover::status::StatusSource;
-use crate::policy::desired::Action;
+use crate::policy::desired::{Action, Properties};
 
 /// What is under way, and what more may be.
-pub(super) struct Load {
+pub(super) struct Load<'a> {
+    catalogue: &'a Catalogue,
+    /// Those of `actions` that are on floating IPs.
+    address_actions: [u32; NODES_MAX],
     busy: Vec<(u8, Key)>,
     actions: [u32; NODES_MAX],
     migrations: [u32; NODES_MAX],
@@ -18,16 +22,14 @@ pub(super) struct Load {
     migrations_max: u32,
 }
 
-impl Load {
-    pub(super) fn of(
-        source: StatusSource<'_>,
-        sent: &[Order],
-        all: u32,
-        on_node: u32,
-        migrations: Option<u32>,
-    ) -> Self {
+impl<'a> Load<'a> {
+    pub(super) fn of(source: StatusSource<'_>, sent: &[Order], catalogue: &'a Catalogue) -> Self {
+        let Properties { batch_limit: all, node_action_limit: on_node, migration_limit: migrations, .. } =
+            catalogue.desired.cluster;
         let unless = |limit: u32, other: u32| if limit == 0 { other } else { limit };
         let mut load = Self {
+            catalogue,
+            address_actions: [0; NODES_MAX],
             busy: Vec::new(),
             actions: [0; NODES_MAX],
             migrations: [0; NODES_MAX],
@@ -56,13 +58,18 @@ impl Load {
         let place = usize::from(slot) % NODES_MAX;
         self.busy.push((slot, key.clone()));
         self.actions[place] += 1;
+        self.address_actions[place] += u32::from(self.catalogue.is_address(&key.resource));
         self.migrations[place] += u32::from(matches!(action, Action::MigrateTo | Action::MigrateFrom));
     }
 
     /// No further action may begin on this node.
-    pub(super) fn is_full(&self, slot: u8) -> bool {
+    pub(super) fn is_full(&self, slot: u8, is_address: bool) -> bool {
         let place = usize::from(slot) % NODES_MAX;
-        self.actions[place] >= self.limits[place] || self.busy.len() >= self.all as usize
+        // The default limit is about CPUs, so slow agents must not keep a floating IP waiting.
+        let is_default: bool = self.catalogue.desired.cluster.node_action_limit == 0;
+        let running: u32 =
+            if is_address && is_default { self.address_actions[place] } else { self.actions[place] };
+        running >= self.limits[place] || self.busy.len() >= self.all as usize
     }
 
     /// Whether an order may leave now; if so it counts.
@@ -70,7 +77,8 @@ impl Load {
         let (Some(key), Some(action)) = (&order.key, action_of(order.task)) else { return true };
         let place = usize::from(order.slot) % NODES_MAX;
         let migrates = matches!(action, Action::MigrateTo | Action::MigrateFrom);
-        let is_full = self.is_full(order.slot) || migrates && self.migrations[place] >= self.migrations_max;
+        let is_full = self.is_full(order.slot, self.catalogue.is_address(&key.resource))
+            || migrates && self.migrations[place] >= self.migrations_max;
         // What it waits for there is not in its way.
         let is_next = order.after.iter().any(|(first, _)| first == key);
         if is_full || !is_next && self.busy.iter().any(|(slot, busy)| *slot == order.slot && busy == key) {

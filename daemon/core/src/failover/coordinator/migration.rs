@@ -3,6 +3,7 @@
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Key, Order, Version};
 use crate::failover::status::{StatusSource, ways};
+use crate::mutation::Mutation;
 use crate::policy::desired::Action;
 use crate::policy::plan::Task;
 
@@ -28,9 +29,38 @@ pub(super) fn possible_arrivals(
         let released = (order.task == Task::Release && order.slot == *slot).then_some(&node.records);
         let records = started.into_iter().chain(released.into_iter().flatten());
         let open = records.filter(|(key, it)| it.may_arrive && !it.is_active() && catalogue.is_probed(key));
+        // The node then leaves with the mark, and is fenced before the resource starts elsewhere.
+        let open = open.filter(|(key, _)| order.task == Task::Start || !has_lost_source(source, key));
         found.extend(open.map(|(key, _)| (*slot, key.clone())));
     }
     found
+}
+
+/// The possible arrivals that a probe would settle now, if all members have been probed.
+pub(super) fn settled_arrivals(source: StatusSource<'_>, catalogue: &Catalogue) -> Vec<(u8, Key)> {
+    let mut found: Vec<(u8, Key)> = Vec::new();
+    for (slot, node) in &source.book.nodes {
+        let takes_orders: bool =
+            source.context.view.has(*slot) && !node.standing.traits.is_released && !source.cannot_read(*slot);
+        for (key, record) in node.records.iter().filter(|(_, record)| takes_orders && record.may_arrive) {
+            if source.context.quorate
+                && !record.is_active()
+                && catalogue.is_probed(key)
+                && !has_lost_source(source, key)
+            {
+                found.push((*slot, key.clone()));
+            }
+        }
+    }
+    found
+}
+
+/// Whether an absent node that is not fenced may be sending this resource.
+fn has_lost_source(source: StatusSource<'_>, key: &Key) -> bool {
+    let mut absent = source.context.resource_nodes().filter(|(slot, _)| !source.context.view.has(*slot));
+    source.context.mutation != Mutation::ArrivalIgnored
+        && !source.book.is_located(key)
+        && absent.any(|(slot, _)| source.book.nodes.get(&slot).is_some_and(|node| node.may_send(key)))
 }
 
 /// Something is being sent to this node just now, so it cannot be stopped there yet.

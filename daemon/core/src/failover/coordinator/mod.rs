@@ -11,12 +11,14 @@
 //! | `interface` | inputs, outputs and timers |
 //! | `transition`, `recheck` | when to plan, and which steps to dispatch |
 //! | `limits`, `load` | what a partition may plan; how many actions may run at once |
+//! | `backoff` | the pauses of an action that is repeated |
 //! | `fencing` | which member fences, and when it retries |
 //! | `takeover` | prepared takeovers of floating IPs |
 //! | `failback`, `migration` | failback delays; waits for live migrations |
 //! | `meta` | the meta attributes of actions |
 //! | `history` | when fail counts and the fencing history are persisted |
 
+mod backoff;
 mod failback;
 mod fencing;
 mod history;
@@ -87,6 +89,9 @@ impl Coordinator {
                     before.is_presumed != context.authority.is_presumed || is_unfenced && hears_others;
             }
             CoordinatorInput::Configured(news) => {
+                if news == News::Fact {
+                    self.desk.progress();
+                }
                 self.desk.hear(news);
                 self.history.is_new = true;
             }
@@ -96,7 +101,7 @@ impl Coordinator {
             CoordinatorInput::RetryFencing => {
                 self.outbox.timers.cancel(Timer::FenceRetry);
                 self.desk.once_more.clear();
-                self.desk.end_wait(&mut self.outbox);
+                self.desk.end_wait();
             }
             CoordinatorInput::Timeout => self.expire_timers(source, now_ns),
         }
@@ -165,6 +170,7 @@ impl Coordinator {
             StatusEvent::Cleaned { .. } => {
                 self.history.is_new = true;
                 self.history.is_urgent = true;
+                self.desk.progress();
                 self.desk.hear(News::Fact);
             }
             StatusEvent::Notified { resource, action } => self.desk.heard(resource, *action),
@@ -207,7 +213,7 @@ impl Coordinator {
             match timer {
                 Timer::Remember => self.history.is_due = true,
                 Timer::Standby => self.takeovers.set_due(),
-                Timer::Grace => self.desk.end_wait(&mut self.outbox),
+                Timer::Grace => self.desk.end_wait(),
                 Timer::Recheck | Timer::FenceRetry => {
                     self.desk.is_stale = true;
                     self.desk.once_more = source.book.fence_failures.clone();

@@ -14,13 +14,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::backoff::{ActionBackoff, AttemptCount};
 use super::failback::FailbackTimers;
-use super::fencing::{fence_failures, who_fences};
+use super::fencing::{fence_failures, is_restarting, who_fences};
 use super::interface::{CoordinatorOutput, Outbox, Timer};
 use super::limits::limit_plan;
 use super::load::Load;
 use super::meta::{Meta, meta_of_plan, meta_of_step};
-use super::migration::{is_source, is_target, possible_arrivals};
+use super::migration::{is_source, is_target, possible_arrivals, settled_arrivals};
 use super::recheck::next_change_s;
 use super::takeover::Takeovers;
 use crate::failover::catalogue::Catalogue;
@@ -29,19 +30,18 @@ use crate::failover::news::News;
 use crate::failover::status::{ResourceChange, StatusSource};
 use crate::failover::told::Told;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Fence, NoQuorumPolicy, Role};
+use crate::policy::desired::{Action, Fence, NoQuorumPolicy};
 use crate::policy::is_wish;
 use crate::policy::plan::{Placement, Plan, Step, Task};
 use crate::policy::status::{NodeState, Status};
 
 mod orders;
+mod preferences;
 
 /// Orders in one message.
 const ORDERS_MAX: usize = 256;
-/// So many plans in a row may lead to something to do before the next one has to wait.
-const PLANS_FREE: u32 = 16;
-/// How long it waits at first, and at the most, in ns.
-const AGAIN_NS: (u64, u64) = (100_000_000, 10_000_000_000);
+/// Probes for live migrations that an idle coordinator dispatches at once.
+const ARRIVAL_PROBES_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
@@ -55,6 +55,7 @@ enum Progress {
 struct Item {
     slot: Option<u8>,
     key: Option<Key>,
+    is_address: bool,
     progress: Progress,
 }
 
@@ -142,8 +143,11 @@ pub(super) struct Desk {
     pub(super) sent: Vec<Order>,
     /// What was said to have been told to all, and has not come back yet.
     hearing: Vec<(String, Action)>,
-    /// Plans in a row with something to do.
-    rounds: u32,
+    /// The same, and it is not yet known whether that concerns a resource outside the plan.
+    is_unchecked: bool,
+    backoff: ActionBackoff,
+    /// Counted only under [`Mutation::CoordinatorPaused`].
+    plans: AttemptCount,
     /// Nodes whose fencing was given up after so many failures, and may be tried once more.
     pub(super) once_more: BTreeMap<u8, u32>,
     /// What was told to have no place, and why.
@@ -190,6 +194,7 @@ impl Desk {
     pub(super) fn hear(&mut self, news: News) {
         self.is_stale |= news == News::Fact;
         self.is_outdated |= news == News::Preference;
+        self.is_unchecked |= news == News::Preference;
     }
 
     /// News of a resource: as planned, or not.
@@ -225,8 +230,8 @@ impl Desk {
     }
 
     /// Something has happened that happens once to a resource on a node: however many plans that takes, they go in no circle.
-    pub(super) const fn progress(&mut self) {
-        self.rounds = 0;
+    pub(super) fn progress(&mut self) {
+        self.backoff = ActionBackoff::default();
     }
 
     pub(super) fn fenced(&mut self, slot: u8, counts: bool) {
@@ -299,17 +304,24 @@ impl Desk {
             self.is_stale = !self.has_announced() || self.has_other_placement(source, catalogue, now_ns);
             self.is_outdated = false;
         }
+        let is_unchecked: bool = std::mem::take(&mut self.is_unchecked);
+        if !self.is_stale && self.is_outdated && is_unchecked {
+            self.is_stale = self.moves_independent(source, catalogue, now_ns);
+        }
         if self.is_stale {
             if self.is_to_tell(true) {
-                self.hand_out(source, outbox, takeovers, catalogue, true);
+                self.hand_out(source, outbox, takeovers, catalogue, true, now_ns);
             }
             let is_answered = self.sent.is_empty() && self.hearing.is_empty();
-            if !is_answered || outbox.timers.is_set(Timer::Again) {
+            if now_ns < self.plans.due_ns {
+                return outbox.timers.set(Timer::Again, self.plans.due_ns);
+            }
+            if !is_answered {
                 return;
             }
             self.plan_anew(source, outbox, takeovers, catalogue, now_ns);
         }
-        self.hand_out(source, outbox, takeovers, catalogue, false);
+        self.hand_out(source, outbox, takeovers, catalogue, false, now_ns);
         takeovers.plan_takeovers(
             source,
             outbox,
@@ -317,14 +329,6 @@ impl Desk {
             catalogue,
             now_ns,
         );
-    }
-
-    /// A new plan would not end where the current one does.
-    fn has_other_placement(&self, source: StatusSource<'_>, catalogue: &Catalogue, now_ns: u64) -> bool {
-        let (Some(plan), Some(status)) = (self.plan(), source.status(catalogue, now_ns)) else {
-            return true;
-        };
-        placement_of(plan) != placement_of(&self.failbacks.plan(&catalogue.desired, &status, now_ns))
     }
 
     fn plan_anew(
@@ -337,13 +341,14 @@ impl Desk {
     ) {
         let Some(mut status) = source.status(catalogue, now_ns) else { return };
         let desired = limit_plan(source, &catalogue.desired, &mut status);
-        let plan = self.failbacks.plan(&desired, &status, now_ns);
+        let plan = self.failbacks.plan(&desired, &status, source.context.mutation, now_ns);
         (self.is_stale, self.is_outdated) = (false, false);
         takeovers.outdate();
-        self.rounds = if plan.is_idle() { 0 } else { self.rounds + 1 };
-        if let Some(late) = self.rounds.checked_sub(PLANS_FREE) {
-            let wait_ns = (AGAIN_NS.0 << late.min(16)).min(AGAIN_NS.1);
-            outbox.timers.set(Timer::Again, now_ns + wait_ns);
+        self.backoff.follow(&plan);
+        if plan.is_idle() {
+            self.plans = AttemptCount::default();
+        } else if source.context.mutation == Mutation::CoordinatorPaused {
+            self.plans.add(now_ns);
         }
         outbox.timers.set(
             Timer::Recheck,
@@ -375,18 +380,35 @@ impl Desk {
         let unverified =
             status.instances.iter().filter(|it| it.unverified).map(|it| it.resource.clone()).collect();
         let has_strays = source.book.nodes.values().any(|node| node.has_strays(catalogue));
-        self.transition = Some(Transition { plan, items, metas, has_strays, unverified });
+        let transition = Transition { plan, items, metas, has_strays, unverified };
+        if transition.plan.is_idle() {
+            // Until these probes, the loss of their node would need a fencing.
+            let probes: Vec<Order> = settled_arrivals(source, catalogue)
+                .into_iter()
+                .filter_map(|arrival| {
+                    orders::extra_probe(&transition, source, arrival, Task::Start, catalogue)
+                })
+                .take(ARRIVAL_PROBES_MAX)
+                .collect();
+            if !probes.is_empty() {
+                self.sent.extend(probes.clone());
+                outbox.order(probes, false);
+            }
+        }
+        self.transition = Some(transition);
     }
 
     /// A grace period or a takeover delay is over. The plan for that does not wait for the backoff.
-    pub(super) fn end_wait(&mut self, outbox: &mut Outbox) {
+    pub(super) fn end_wait(&mut self) {
         self.is_stale = true;
         self.progress();
-        outbox.timers.cancel(Timer::Again);
     }
 
     fn tell_plan(&mut self, outbox: &mut Outbox, plan: &Plan) {
-        if !plan.is_idle() {
+        // During a long action, each change of an attribute yields the same plan.
+        let is_repeated: bool = plan.steps.iter().any(|step| step.in_flight)
+            && self.plan().is_some_and(|last| last.steps == plan.steps);
+        if !plan.is_idle() && !is_repeated {
             let told = Told::Planned { steps: plan.steps.len(), remarks: plan.remarks.clone() };
             outbox.outputs.push_back(CoordinatorOutput::Told(told));
         }
@@ -412,16 +434,10 @@ impl Desk {
         takeovers: &Takeovers,
         catalogue: &Catalogue,
         only_tells: bool,
+        now_ns: u64,
     ) {
         let Some(mut transition) = self.transition.take() else { return };
-        let cluster = &catalogue.desired.cluster;
-        let mut load = Load::of(
-            source,
-            &self.sent,
-            cluster.batch_limit,
-            cluster.node_action_limit,
-            cluster.migration_limit,
-        );
+        let mut load = Load::of(source, &self.sent, catalogue);
         // What leaves at once, and what nobody may begin before all have it.
         let (mut orders, mut safe_orders) = (Vec::new(), Vec::new());
         let mut leaving: BTreeMap<usize, (bool, usize)> = BTreeMap::new();
@@ -433,7 +449,7 @@ impl Desk {
                 continue;
             };
             // Most steps of a long plan wait for no other reason, and this is asked with each input.
-            if action_of(step.task).is_some() && load.is_full(slot) {
+            if action_of(step.task).is_some() && load.is_full(slot, item.is_address) {
                 continue;
             }
             if transition.plan.is_deferred(step) && source.context.mutation != Mutation::FencedAtOnce {
@@ -448,6 +464,12 @@ impl Desk {
             else {
                 continue;
             };
+            if let Some(due_ns) = self.backoff.paused_until(&order, now_ns) {
+                let next_ns: u64 =
+                    outbox.timers.due(Timer::Again).map_or(due_ns, |other_ns| other_ns.min(due_ns));
+                outbox.timers.set(Timer::Again, next_ns);
+                continue;
+            }
             let arrivals = possible_arrivals(source, &order, catalogue);
             if !arrivals.is_empty() {
                 // No step stands for these probes, so their results cause a new plan.
@@ -475,6 +497,7 @@ impl Desk {
                 continue;
             }
             if load.takes(&order) {
+                self.backoff.count(&order, now_ns);
                 order.meta = meta_of_step(catalogue, &transition.plan, &transition.metas, step);
                 leaving.insert(number, (is_safe, part));
                 if is_safe { &mut safe_orders } else { &mut orders }.push(order);
@@ -529,7 +552,8 @@ impl Desk {
             let failures = fence_failures(source, slot);
             let may = failures < catalogue.desired.cluster.stonith_max_attempts.max(1)
                 || self.once_more.get(&slot) == Some(&failures);
-            order.slot = who_fences(source, slot, &transition.plan).filter(|_| may)?;
+            order.slot =
+                who_fences(source, slot, &transition.plan).filter(|_| may && !is_restarting(source, slot))?;
             return Some(order);
         }
         let is_early = match step.task {
@@ -568,7 +592,8 @@ fn item(source: StatusSource<'_>, step: &Step, catalogue: &Catalogue) -> Item {
     let is_sought =
         step.task == Task::Probe && record.is_some_and(|it| it.in_flight == Some(Action::Monitor));
     let progress = if step.in_flight || is_sought { Progress::Ordered } else { Progress::Waits };
-    Item { slot, key, progress }
+    let is_address: bool = step.resource.as_ref().is_some_and(|name| catalogue.is_address(name));
+    Item { slot, key, is_address, progress }
 }
 
 /// Where no probe is planned any more, everything is known. Who is to be fenced is not asked.
@@ -649,14 +674,6 @@ fn may_move(source: StatusSource<'_>, transition: &Transition, order: &Order, ca
     });
     let mut places = starts.filter_map(|(item, _)| item.slot);
     places.all(|slot| record(slot).is_some_and(|record| record.is_held))
-}
-
-/// Where a plan ends, without instance numbers: those of anonymous clones differ between plans.
-fn placement_of(plan: &Plan) -> Vec<(&str, Option<&str>, Role)> {
-    let mut all: Vec<_> =
-        plan.placements.iter().map(|it| (it.resource.as_str(), it.node.as_deref(), it.role)).collect();
-    all.sort_unstable();
-    all
 }
 
 /// Nobody is told before something that has begun already.

@@ -109,6 +109,7 @@ pub(crate) enum ExecutorInput<'a> {
         is_unfinished: bool,
     },
     Abandoned(Key),
+    Recovered(Key),
     Silent(bool),
     Watchdog {
         is_armed: bool,

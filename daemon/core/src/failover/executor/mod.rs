@@ -153,6 +153,10 @@ impl Executor {
             ExecutorInput::Left { key, is_gated, definition, is_unfinished } => {
                 self.own.find_left(key, is_gated, definition, is_unfinished)
             }
+            ExecutorInput::Recovered(key) => {
+                let news: Option<Update> = self.own.recover(key);
+                self.tell_news(news);
+            }
             ExecutorInput::Abandoned(key) => {
                 let news: Option<Update> = self.own.abandon(key);
                 self.tell_news(news);

@@ -165,10 +165,11 @@ impl Executor {
         self.tell_traits();
         let is_witness: bool = context.config.is_witness()
             || context.config.peers.get(&self.own.slot).is_some_and(|own| own.is_witness);
-        // A daemon without a committed configuration has only what it has found running.
+        // Only probes show what an earlier daemon has left, and members fence a node that leaves without them.
+        let needs_probes: bool = !self.own.has_booted || context.view.members.count_ones() > 1;
         let has_resources_to_stop: bool = !context.is_unconfirmed()
             || context.partial.is_some()
-            || context.authority.stored.is_some() && self.has_active();
+            || context.authority.stored.is_some() && (self.has_active() || needs_probes);
         if is_witness || !has_resources_to_stop {
             // Nobody has anything to plan for it.
             self.own.is_exiting = true;

@@ -6,7 +6,7 @@ use super::Executor;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::interface::PreparedStart;
 use crate::failover::message::{Key, Record, Traits};
-use crate::policy::desired::Fence;
+use crate::policy::desired::{Fence, Resource};
 
 impl Executor {
     pub(crate) const fn records(&self) -> &BTreeMap<Key, Record> {
@@ -28,6 +28,15 @@ impl Executor {
             .records
             .iter()
             .filter(move |(key, record)| record.is_active() && self.own.is_gated(key, record, catalogue))
+    }
+
+    pub(crate) fn lost_addresses(&self) -> impl Iterator<Item = (&Key, &Resource)> {
+        self.own.lost_addresses()
+    }
+
+    /// Whether this node shuts down, and needs a plan for that.
+    pub(crate) const fn awaits_release(&self) -> bool {
+        self.own.traits.is_leaving && !self.own.is_exiting
     }
 
     pub(crate) fn crash_loops(&self) -> impl Iterator<Item = &Key> {
@@ -59,7 +68,8 @@ impl Executor {
                 Some(Fence::None) | None => false,
             }
         };
-        let mut active = self.own.records.iter().filter(|(_, record)| record.is_active());
+        let mut active =
+            self.own.records.iter().filter(|(_, record)| record.is_active() || record.may_arrive);
         active.any(needs)
     }
 }

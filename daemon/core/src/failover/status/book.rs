@@ -52,8 +52,18 @@ impl Node {
     /// As long as it is not in the view, nothing runs there.
     pub(super) fn is_clean(&self) -> bool {
         let standing = &self.standing;
-        let released = standing.traits.is_released && !self.records.values().any(Record::is_active);
+        let released = standing.traits.is_released
+            && !self.records.values().any(|record| record.is_active() || record.may_arrive);
         standing.is_fenced || released
+    }
+
+    /// Whether this absent node may be in a `migrate_to` of the resource.
+    pub(crate) fn may_send(&self, key: &Key) -> bool {
+        let has_ended: bool = self.standing.is_fenced || self.standing.traits.is_released;
+        let was_stopped: bool = self.records.get(key).is_some_and(|record| {
+            !record.is_active() && record.in_flight.is_none() && record.definition.is_known()
+        });
+        self.is_doubtful() || !has_ended && !was_stopped
     }
 
     /// Somebody may have forgotten something newer.
@@ -74,6 +84,7 @@ impl Node {
             }
             for (key, record) in other.records {
                 let known = self.records.entry(key).or_insert_with(|| record.clone());
+                known.may_arrive |= record.may_arrive;
                 if record.is_active() && !known.is_active() {
                     *known = record;
                 }
@@ -383,6 +394,11 @@ impl Book {
         members
             .filter_map(|(slot, node)| Some((*slot, node.records.get(key)?)))
             .filter(|(_, it)| it.is_active())
+    }
+
+    /// Whether a member is known to run the resource, so that it is on its way to no other node.
+    pub(crate) fn is_located(&self, key: &Key) -> bool {
+        self.runners(key).any(|(_, record)| record.definition.is_known() && record.failed.is_none())
     }
 
     /// What the other members than this one may run.

@@ -1,6 +1,4 @@
 //! The controller's operations. Any member begins one, and whichever node coordinates continues it.
-//!
-//! A cluster stop is ended by the daemons that start into it.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -12,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::drill::{self, DrillStep};
 use super::journal::OperationJournal;
 use super::phases::{self, PhaseClock, TargetResources};
+use super::precedence::{ClusterStart, OverruledDrills};
 use super::recovery::{self, RecoveryPlan, RunningRecovery};
 use super::{
     AdminOperation, AdminProgress, AdminRequest, HostAction, HostStep, OperationName, RefusalReason,
@@ -22,15 +21,13 @@ use crate::failover::{Failover, Member, Refresh};
 use crate::mutation::Mutation;
 use crate::node::restart::RunningState;
 use crate::policy::desired::{
-    Desired, NoQuorumPolicy, OperationKind, OperationPhase, Role, StoredOperation, known_operations,
+    Desired, NoQuorumPolicy, OperationKind, OperationPhase, StoredOperation, known_operations,
 };
 use crate::policy::signal::SignalChange;
 use crate::state::{Standing, StoreCondition};
 use crate::{policy, protocol};
 
 const MS: u64 = 1_000_000;
-/// How long a quorate cluster that starts waits for its other nodes. Resources that start without them may move when they join.
-const JOIN_WAIT_NS: u64 = 30_000 * MS;
 /// A request is cancelled if its node has not confirmed it by then.
 const REQUEST_TIMEOUT_NS: u64 = 3500 * MS;
 /// The least and the most time between two checks. Each may cost a plan.
@@ -78,6 +75,9 @@ pub struct SavedOperations {
     /// Phases that are in force here, and that no majority has stored.
     #[serde(deserialize_with = "known_operations")]
     ahead: Vec<StoredOperation>,
+    /// The cluster stop that the daemon has started into.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    inherited_stop: Option<u64>,
 }
 
 /// The operations of the whole cluster, and this node's recovery.
@@ -88,13 +88,10 @@ pub struct AdminMachine {
     configured: Option<Arc<Desired>>,
     /// The operations that the planner's configuration follows: see [`overlay_id`].
     overlaid: Vec<(u64, bool)>,
-    /// This daemon has had a committed configuration, so any later stop is meant for it too.
-    is_configured: bool,
-    /// The cluster stop that it has started into.
-    inherited_stop: Option<u64>,
-    /// After a boot or a clean shutdown: the stop on disk, if its resources had stopped. Otherwise its command may still be at work.
-    finished_stop: Option<u64>,
-    resume_at_ns: Option<u64>,
+    start: ClusterStart,
+    overruled: OverruledDrills,
+    /// The step of a drill whose command has been interrupted.
+    aborted_drill: Option<u64>,
     clocks: BTreeMap<(u64, OperationPhase), PhaseClock>,
     check_at_ns: Option<u64>,
     start_id: Option<u64>,
@@ -121,25 +118,39 @@ impl AdminMachine {
             }
         };
         let stop = stored().find(|it| it.stops_cluster() && it.phase != OperationPhase::Stopping);
-        self.finished_stop = stop.filter(|_| !saved.is_active).map(|it| it.id);
+        if saved.is_active {
+            self.start.inherited_stop = saved.operations.as_ref().and_then(|saved| saved.inherited_stop);
+            self.start.is_decided = true;
+        } else {
+            self.start.finished_stop = stop.map(|stop| stop.id);
+        }
     }
 
     /// The signals that this node has to publish or retract.
     pub(crate) fn changed_signals(&self, member: Member<'_>) -> Vec<SignalChange> {
-        uncommitted::changed_signals(&self.journal.ahead(), member)
+        let mut changes: Vec<SignalChange> = uncommitted::changed_signals(&self.journal.ahead(), member);
+        if self.configured.is_some() {
+            changes.push(self.start.signal(self.stop()));
+        }
+        changes
     }
 
     pub(crate) fn save(&self) -> SavedOperations {
-        SavedOperations { ahead: self.journal.ahead() }
+        SavedOperations { ahead: self.journal.ahead(), inherited_stop: self.start.inherited_stop }
     }
 
     /// Takes a configuration, and returns the planner's.
     pub(crate) fn configure(&mut self, desired: &Arc<Desired>, is_committed: bool) -> Arc<Desired> {
-        self.journal.load(&desired.notes.operations);
-        if !self.is_configured {
-            self.inherited_stop = self.stop().map(|it| it.id);
+        let is_changed: bool = self.configured.as_ref().is_some_and(|before| !before.wants_the_same(desired));
+        if is_changed && self.mutation != Mutation::DrillOverrules {
+            self.overruled.add_all(&self.journal);
         }
-        self.is_configured |= is_committed;
+        self.journal.load(&desired.notes.operations);
+        self.overruled.cancel(&mut self.journal);
+        if !self.start.is_decided {
+            self.start.inherited_stop = self.stop().map(|stop| stop.id);
+        }
+        self.start.is_decided |= is_committed;
         self.configured = Some(Arc::clone(desired));
         self.overlay(desired)
     }
@@ -215,6 +226,10 @@ impl AdminMachine {
                 }));
             }
             AdminRequest::AbortDrill => {
+                if by.is_some() {
+                    self.aborted_drill =
+                        self.journal.active().find(|operation| operation.is_drill()).map(|drill| drill.id);
+                }
                 if let Some(mut step) = self.drill_under_test().filter(|_| by.is_some()).cloned() {
                     step.unstopped.extend(step.node.clone());
                     self.journal
@@ -291,7 +306,7 @@ impl AdminMachine {
                     return Err(RefusalReason::NoSuchResource);
                 }
                 let is_stopped = desired.cluster.stop_all_resources || self.stop().is_some();
-                if is_stopped || names.iter().all(|name| is_disabled(desired, name)) {
+                if is_stopped || names.iter().all(|name| desired.is_disabled(name)) {
                     return Err(RefusalReason::Disabled);
                 }
                 operation.running = targets.running();
@@ -332,28 +347,35 @@ impl AdminMachine {
         // Daemons that are about to end an earlier stop must not end a later one.
         let last = self.stop().map(|it| it.id);
         self.end_all(|it| it.stops_cluster() && Some(it.id) != last, OperationPhase::Done, facts.now_ns);
-        self.resume(is_ready, facts);
+        if is_ready {
+            self.resume(facts);
+            self.end_aborted_drill(facts);
+        }
         self.coordinate(is_ready && facts.machine.member().coordinator() == Some(facts.own), facts);
         if self.mutation != Mutation::PhaseNeedsCommit {
             self.journal.enact(!matches!(facts.store.standing, Standing::Short(_)), facts.now_ns);
         }
+        self.overruled.cancel(&mut self.journal);
         let wanted = self.journal.current.iter().filter(|it| it.has_overlay()).map(overlay_id);
         let configured = self.configured.clone().filter(|_| !wanted.eq(self.overlaid.iter().copied()))?;
         Some(self.overlay(&configured))
     }
 
-    fn resume(&mut self, is_ready: bool, facts: &ClusterFacts<'_>) {
-        let stop = self
-            .stop()
-            .filter(|it| Some(it.id) == self.inherited_stop && it.phase != OperationPhase::Stopping);
-        if stop.is_some() && is_ready && !facts.is_leaving {
-            let at_ns = *self.resume_at_ns.get_or_insert(facts.now_ns + JOIN_WAIT_NS);
-            if at_ns <= facts.now_ns
-                || facts.members == facts.nodes && self.finished_stop == self.inherited_stop
-            {
-                self.end_all(StoredOperation::stops_cluster, OperationPhase::Done, facts.now_ns);
-            }
+    fn resume(&mut self, facts: &ClusterFacts<'_>) {
+        if let Some(stop) = self.stop().cloned()
+            && self.start.ends(&stop, facts, self.mutation)
+        {
+            self.end_all(StoredOperation::stops_cluster, OperationPhase::Done, facts.now_ns);
         }
+    }
+
+    /// Resources that moved back long after the command has ended would come as a surprise.
+    fn end_aborted_drill(&mut self, facts: &ClusterFacts<'_>) {
+        let Some(id) = self.aborted_drill else { return };
+        let awaits_node = |drill: &StoredOperation| {
+            drill.id == id && drill.phase == OperationPhase::Stopped && drill::is_node_absent(drill, facts)
+        };
+        self.end_all(awaits_node, OperationPhase::NotStarted, facts.now_ns);
     }
 
     fn coordinate(&mut self, is_coordinator: bool, facts: &ClusterFacts<'_>) {
@@ -372,6 +394,7 @@ impl AdminMachine {
                     since_ns: now_ns,
                     busy_ns: now_ns,
                     arrived_ns: None,
+                    claim_ns: None,
                 }),
             )
         };
@@ -402,8 +425,14 @@ impl AdminMachine {
             }
             let has_timed_out = clock.has_timed_out(now_ns);
             if let Some(configured) = self.configured.as_deref().filter(|_| operation.is_drill()) {
-                let step =
-                    DrillStep { operation: &operation, configured, status: &status, plan: &plan, facts };
+                let step = DrillStep {
+                    operation: &operation,
+                    configured,
+                    status: &status,
+                    plan: &plan,
+                    facts,
+                    mutation: self.mutation,
+                };
                 if let Some(mut next) = step.advance(clock) {
                     if self.mutation == Mutation::DrillUnrestored && next.phase == OperationPhase::Starting {
                         next.phase = OperationPhase::Done;
@@ -433,7 +462,7 @@ impl AdminMachine {
     }
 
     pub(crate) fn next_timeout(&self, now_ns: u64) -> Option<u64> {
-        let times = [self.check_at_ns, self.resume_at_ns, self.journal.next_timeout()];
+        let times = [self.check_at_ns, self.start.due_ns, self.journal.next_timeout()];
         times.into_iter().flatten().filter(|at_ns| *at_ns > now_ns).min()
     }
 
@@ -461,8 +490,10 @@ impl AdminMachine {
             // A later stop has taken the place of an earlier one.
             let it =
                 self.stop().filter(|stop| stop.kind == asked.kind && stop.id > asked.id).unwrap_or(asked);
-            let is_resuming =
-                id.is_none() && Some(it.id) == self.inherited_stop && it.phase != OperationPhase::Stopping;
+            let awaits_quorum: bool = Some(it.id) == self.start.inherited_stop
+                && it.phase != OperationPhase::Stopping
+                && !facts.may_act();
+            let is_resuming: bool = id.is_none() && (awaits_quorum || self.start.is_under_way(it));
             let progress = match facts.desired.zip(status.as_ref()) {
                 known if it.is_drill() && (known.is_some() || it.phase.has_ended()) => {
                     drill::progress(it, facts)
@@ -497,14 +528,4 @@ impl AdminMachine {
 /// Changes whenever an operation's overlay does.
 fn overlay_id(operation: &StoredOperation) -> (u64, bool) {
     (operation.id, operation.phase == OperationPhase::Starting)
-}
-
-/// The resource's own `target_role` counts first, then those of its group and its clone.
-fn is_disabled(desired: &Desired, name: &str) -> bool {
-    let group = desired.groups.iter().find(|it| it.members.iter().any(|member| member == name));
-    let clone = desired.clones.iter().find(|it| it.of == group.map_or(name, |it| &it.name));
-    let own =
-        desired.resources.iter().find(|it| it.name == name).and_then(|it| desired.whole(it).meta.target_role);
-    let outer = [group.map(|it| &it.meta), clone.map(|it| &it.meta), Some(&desired.defaults)];
-    own.or_else(|| outer.into_iter().flatten().find_map(|it| it.target_role)) == Some(Role::Stopped)
 }

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::phases::PhaseClock;
 use super::{AdminProgress, ClusterFacts, FailureReason, HostAction, RefusalReason, WaitReason};
+use crate::mutation::Mutation;
 use crate::policy::desired::OperationPhase::{
     Blocked, Cancelled, Done, NotStarted, NotStopped, Requested, Starting, Stopped, Stopping,
 };
@@ -27,6 +28,8 @@ const DWELL_NS: u64 = SECOND;
 const FENCING_WAIT_NS: u64 = 4 * SECOND;
 /// A fenced node that joins later gets no resource back, because that would come as a surprise.
 const REJOIN_WAIT_NS: u64 = 900 * SECOND;
+/// The least time for a move while actions keep running.
+const MOVE_LIMIT_NS: u64 = 300 * SECOND;
 
 /// The reason by which a drill recognises its fencing.
 pub fn drill_fencing_reason(id: u64) -> String {
@@ -68,6 +71,12 @@ pub fn plan_drill(
     }
     operation.homes = before.into_iter().filter(|(name, home)| holding.get(name) != Some(home)).collect();
     operation.running = operation.homes.keys().filter(|it| holding[*it] == node).cloned().collect();
+    for name in operation.homes.keys() {
+        let target = status.nodes.iter().find(|target| target.name == holding[name]);
+        if target.is_some_and(|target| target.signal(&SignalKind::ClaimError.about(name)).is_some()) {
+            return refuse(name, &format!("{} cannot reach its provider", holding[name]));
+        }
+    }
     let there = || then.instances.iter().filter(|it| it.node == node);
     match &operation.kind {
         OperationKind::DrillMove(name) if desired.primitives_of(name).is_disjoint(&operation.running) => {
@@ -111,6 +120,7 @@ pub(super) struct DrillStep<'a> {
     pub(super) status: &'a Status,
     pub(super) plan: &'a Plan,
     pub(super) facts: &'a ClusterFacts<'a>,
+    pub(super) mutation: Mutation,
 }
 
 impl DrillStep<'_> {
@@ -132,7 +142,7 @@ impl DrillStep<'_> {
             // The node may still be a member for a moment.
             Blocked => Stopped,
             Starting => match self.move_state(&next.homes, clock) {
-                MoveState::Moving if !clock.has_timed_out(now_ns) => return None,
+                MoveState::Moving if !self.has_timed_out(clock) => return None,
                 MoveState::Arrived => Done,
                 _ => NotStopped,
             },
@@ -146,7 +156,7 @@ impl DrillStep<'_> {
     }
 
     fn move_state(&self, places: &BTreeMap<String, String>, clock: &mut PhaseClock) -> MoveState {
-        let Self { operation, configured, status, plan, facts } = *self;
+        let Self { operation, configured, status, plan, facts, mutation } = *self;
         let moves = |name: &String| operation.homes.contains_key(name);
         let is_acting = status
             .instances
@@ -168,10 +178,11 @@ impl DrillStep<'_> {
             let is_placed = plan.of(name).any(|it| {
                 it.node.as_ref() == Some(node) && (!is_cloned || is_acting || it.role == Role::Promoted)
             });
-            let has_claim = configured
+            let claim = configured
                 .resources
                 .iter()
-                .any(|it| it.name == *name && configured.whole(it).claim().is_some());
+                .find(|resource| resource.name == *name)
+                .and_then(|resource| configured.whole(resource).claim());
             let is_there = holding.get(name) == Some(node);
             if !is_placed
                 || !status.is_online(node)
@@ -181,11 +192,51 @@ impl DrillStep<'_> {
                 return MoveState::Failed;
             } else if !is_there {
                 state = MoveState::Moving;
-            } else if has_claim && !has(SignalKind::Claimed) {
-                (state, clock.busy_ns) = (MoveState::Moving, facts.now_ns);
+            } else if let Some(claim) = claim
+                && !has(SignalKind::Claimed)
+            {
+                // The provider moves one address at a time, and may need as long again as the command.
+                let limit_ns: u64 = 2 * places.len() as u64 * claim.timeout_ms * 1_000_000;
+                let is_late: bool =
+                    facts.now_ns >= clock.claim_ns.get_or_insert(facts.now_ns).saturating_add(limit_ns);
+                let is_refused: bool = status.nodes.iter().any(|found| {
+                    found.name == *node
+                        && found.signal(&SignalKind::DrillScripts.name())
+                            == Some(NodeSignal::DrillScripts(DrillScripts::Failed))
+                });
+                if (is_late || is_refused) && mutation != Mutation::DrillAwaitsClaim {
+                    return MoveState::Failed;
+                }
+                // After a failed test the provider may still be out of reach, and the address is back all the same.
+                if operation.unstopped.is_empty() {
+                    state = MoveState::Moving;
+                    clock.busy_ns = facts.now_ns;
+                }
             }
         }
         state
+    }
+
+    /// No action has run for a while, or actions have run for longer than the timeouts of a whole move add up to.
+    fn has_timed_out(&self, clock: &PhaseClock) -> bool {
+        let timeouts_ms = self
+            .configured
+            .resources
+            .iter()
+            .filter(|resource| self.operation.homes.contains_key(&resource.name))
+            .map(|resource| {
+                let whole = self.configured.whole(resource);
+                let own_ms = whole
+                    .operations
+                    .iter()
+                    .filter_map(|operation| operation.timeout_ms)
+                    .chain(whole.claim().map(|claim| claim.timeout_ms));
+                own_ms.fold(self.configured.cluster.operation_timeout_ms, u64::max)
+            });
+        // A demotion, a stop, a start and a promotion.
+        let limit_ns: u64 =
+            timeouts_ms.fold(0, u64::saturating_add).saturating_mul(4 * 1_000_000).max(MOVE_LIMIT_NS);
+        clock.has_timed_out(self.facts.now_ns) || self.facts.now_ns - clock.since_ns >= limit_ns
     }
 
     /// Whether the resources have reached the node, or have left it.
@@ -228,7 +279,7 @@ impl DrillStep<'_> {
         clock.arrived_ns = (state == MoveState::Arrived).then(|| clock.arrived_ns.unwrap_or(now_ns));
         match clock.arrived_ns {
             Some(at_ns) => (now_ns >= at_ns + DWELL_NS).then_some(true),
-            None => (state == MoveState::Failed || clock.has_timed_out(now_ns)).then_some(false),
+            None => (state == MoveState::Failed || self.has_timed_out(clock)).then_some(false),
         }
     }
 
@@ -241,7 +292,7 @@ impl DrillStep<'_> {
         }
         let is_pending = machine.pending_fencings().any(|(slot, ..)| 1 << slot == node);
         let ended = machine.fencings().into_iter().rfind(|it| it.why == reason).map(|it| it.is_dead);
-        ended.or((!is_pending && waited_ns >= FENCING_WAIT_NS).then_some(false))
+        ended.or((waited_ns >= if is_pending { REJOIN_WAIT_NS } else { FENCING_WAIT_NS }).then_some(false))
     }
 
     fn way_back(&self, clock: &mut PhaseClock) -> OperationPhase {
@@ -268,6 +319,11 @@ impl DrillStep<'_> {
             NotStopped
         }
     }
+}
+
+/// Whether a fencing drill waits for its node to boot.
+pub(super) fn is_node_absent(operation: &StoredOperation, facts: &ClusterFacts<'_>) -> bool {
+    operation.kind == OperationKind::DrillFencing && facts.members & slots_of(operation, facts) == 0
 }
 
 fn slots_of(operation: &StoredOperation, facts: &ClusterFacts<'_>) -> u64 {

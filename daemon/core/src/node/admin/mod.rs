@@ -23,6 +23,7 @@ mod keys;
 mod migration;
 mod node_change;
 mod phases;
+mod precedence;
 mod progress;
 mod recovery;
 mod refresh;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{AdminProgress, FailureReason, HostAction, WaitReason};
 use crate::failover::Member;
 use crate::policy::desired::{Desired, Fence, OperationKind, OperationPhase, Role, StoredOperation};
+use crate::policy::hold::ResourceHold;
 use crate::policy::plan::{Plan, Task};
 use crate::policy::status::{Instance, NodeState, Status};
 
@@ -20,6 +21,8 @@ pub(super) struct PhaseClock {
     pub(super) busy_ns: u64,
     /// Since when a drill's resources have been in place.
     pub(super) arrived_ns: Option<u64>,
+    /// Since when a drill has waited for a provider.
+    pub(super) claim_ns: Option<u64>,
 }
 
 impl PhaseClock {
@@ -89,7 +92,7 @@ impl<'a> TargetResources<'a> {
             let meta = self.member.definition(&it.resource).map(|(resource, _)| resource.meta.clone());
             self.is_online(it)
                 && it.role.is_active()
-                && (meta.is_some_and(|it| it.is_managed == Some(false) || it.maintenance == Some(true))
+                && (meta.is_some_and(|meta| ResourceHold::of(&meta, false).is_some())
                     || self.desired.nodes.iter().any(|node| node.name == it.node && node.maintenance))
         }))
     }

@@ -166,7 +166,8 @@ impl Controller {
             }
             ToController::Watchdog(is_armed) => self.give(Input::Watchdog { is_armed }),
             ToController::NextRoster(next) => self.config.next = next,
-            ToController::Heard { machines, daemons } => {
+            ToController::Heard { machines, daemons, restarting } => {
+                self.restarting_peers.hear(restarting, daemons, now_ns);
                 self.survival.heard = machines;
                 self.devices.power_off.hear(if self.mutation == Mutation::PowerOffTrusted {
                     0

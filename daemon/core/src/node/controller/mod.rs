@@ -11,6 +11,7 @@ mod claims;
 mod device_order;
 mod devices;
 mod drain;
+mod held_addresses;
 mod inputs;
 mod interface;
 mod ledger;
@@ -23,6 +24,7 @@ mod presumption;
 mod queries;
 mod requests;
 mod restart;
+mod restarting_peers;
 mod resumption;
 mod retries;
 mod roster;
@@ -52,6 +54,7 @@ pub use self::device_order::{DeviceAction, DeviceJob, DeviceOrder, parameters_fo
 use self::devices::DeviceStep;
 pub use self::devices::{DeviceReport, FenceDevices, FenceMethod};
 use self::drain::Drain;
+use self::held_addresses::AddressChecks;
 pub use self::inputs::ControllerInput;
 pub use self::interface::{Config, Output, Roster};
 pub use self::ledger::{ActionResult, Ledger, PendingCleanup, Proposal};
@@ -61,6 +64,7 @@ use self::outages::Outages;
 use self::presumption::Presumption;
 pub use self::requests::{NodeRequest, RequestError};
 pub use self::restart::SavedController;
+use self::restarting_peers::RestartingPeers;
 pub use self::resumption::UnmanagedAddress;
 use self::resumption::{Removals, Resumptions};
 use self::retries::Retries;
@@ -81,7 +85,7 @@ use crate::membership::choice::bits;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
 use crate::policy::plan::Task;
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
+use crate::policy::signal::{DrillScripts, NodeSignal, SignalChange, SignalKind};
 use crate::policy::status::HardError;
 use crate::state::StoreCondition;
 
@@ -99,6 +103,8 @@ pub struct Controller {
     hot_standby: HotStandby,
     resumptions: Resumptions,
     removals: Removals,
+    address_checks: AddressChecks,
+    restarting_peers: RestartingPeers,
     outages: Outages,
     retries: Retries,
     notifications: Notifications,
@@ -148,6 +154,8 @@ impl Controller {
             hot_standby: HotStandby::default(),
             resumptions: Resumptions::default(),
             removals: Removals::default(),
+            address_checks: AddressChecks::default(),
+            restarting_peers: RestartingPeers::default(),
             outages: Outages::default(),
             retries: Retries::default(),
             notifications: Notifications::new(mutation),
@@ -270,6 +278,8 @@ impl Controller {
         self.run_devices();
         self.update_survival();
         self.run_resumptions();
+        self.check_held_addresses();
+        self.report_restarting_peers();
         self.run_claims();
         if self.routed_moves.renew_at_ns.take_if(|at_ns| *at_ns <= now_ns).is_some() {
             self.give(Input::Renew);
@@ -310,6 +320,8 @@ impl Controller {
             self.devices.power_off.next_timeout(),
             self.claims.next_timeout(),
             self.routed_moves.renew_at_ns,
+            self.address_checks.next_ns,
+            self.restarting_peers.joined_by_ns,
             self.ledger.next_timeout(self.now_ns),
             self.drain.next_timeout(self.now_ns),
             fencing,
@@ -332,6 +344,7 @@ impl Controller {
         self.give(Input::Survivor(status.has_survivor));
         self.give(Input::Silent { is_silent: status.is_silent });
         self.give(Input::Speak { protocol });
+        self.report_restarting_peers();
         for (slot, begins) in self.devices.enter(view, self.now_ns) {
             self.give(Input::Delayed { slot, begins });
         }
@@ -339,6 +352,11 @@ impl Controller {
         if status.quorate.is_none() {
             self.give(Input::Undecided);
         }
+    }
+
+    fn report_restarting_peers(&mut self) {
+        let change: SignalChange = self.restarting_peers.signal(self.view.members, self.now_ns);
+        self.publish(change);
     }
 
     fn give(&mut self, input: Input) {
@@ -462,7 +480,7 @@ impl Controller {
                 self.give(Input::Silent { is_silent: false })
             }
             addresses::OPEN | addresses::UNAWAITED => {}
-            _ if self.take_result(id, &result) => {}
+            _ if self.take_result(id, &result) || self.end_address_check(id, &result) => {}
             _ => {
                 let start = self.actions.running.get(&id).filter(|running| running.act.task == Task::Start);
                 start.into_iter().for_each(|it| self.outages.note_start(&it.act, &result));
@@ -478,6 +496,8 @@ impl Controller {
             if act.task == Task::Stop {
                 self.unfencing.machine.reconsider();
             }
+            self.resumptions.is_unsaved |= act.resource.kind == Some(Kind::Address)
+                && self.machine.member().hold(&act.key.resource).is_some();
             self.outputs.push_back(Output::Ended { act, ended });
         }
         self.give(match error {
@@ -547,8 +567,13 @@ impl Controller {
         for change in self.notifications.late_runs(&self.machine, now_ns) {
             self.publish(change);
         }
-        let scripts =
-            self.admin.drill_under_test().and_then(|it| self.notifications.drill_result(&it.running));
+        let scripts = self.admin.drill_under_test().and_then(|drill| {
+            if self.claims.is_refused(&drill.homes.keys().cloned().collect()) {
+                Some(DrillScripts::Failed)
+            } else {
+                self.notifications.drill_result(&drill.running)
+            }
+        });
         self.publish(SignalChange::to(
             scripts.map(NodeSignal::DrillScripts),
             &SignalKind::DrillScripts.name(),

@@ -231,6 +231,9 @@ impl Controller {
             // Rebuilt from the saved fail counts. Their pauses begin anew.
             outages: _,
             retries: _,
+            address_checks: _,
+            // The supervisor reports them again.
+            restarting_peers: _,
             // A restart ends with a new view, which renews the metrics of routes and the standby plan.
             routed_moves: _,
             hot_standby: _,
@@ -285,6 +288,7 @@ impl Controller {
     }
 
     pub(super) fn save_addresses(&mut self) {
+        self.resumptions.is_unsaved = false;
         let addresses = self.unmanaged_addresses();
         if addresses != self.saved.addresses {
             self.saved.addresses = addresses;

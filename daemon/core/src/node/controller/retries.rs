@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::failover::Failover;
 use crate::policy::desired::{Action, Desired, OnFail, Role};
+use crate::policy::hold::ResourceHold;
 use crate::policy::status::NodeState;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -42,8 +43,7 @@ fn may_retry(desired: &Desired, name: &str) -> bool {
     let Some(resource) = desired.resources.iter().find(|it| it.name == name) else { return false };
     let resource = desired.whole(resource);
     let meta = resource.meta.or(&desired.defaults);
-    let is_left_alone =
-        desired.cluster.maintenance_mode || meta.maintenance == Some(true) || meta.is_managed == Some(false);
+    let is_left_alone: bool = ResourceHold::of(&meta, desired.cluster.maintenance_mode).is_some();
     let stays_failed = |on_fail: OnFail| matches!(on_fail, OnFail::Stop | OnFail::Standby | OnFail::Block);
     let starts = resource.operations.iter().filter(|it| it.action == Action::Start);
     !is_left_alone

@@ -6,6 +6,7 @@
 mod admission;
 mod continuity;
 mod gates;
+mod heard;
 mod interface;
 mod reload;
 mod shutdown;
@@ -79,7 +80,7 @@ struct Reported {
     /// The peers in a graceful restart.
     restarting: u64,
     /// The nodes that cannot be declared off.
-    running: (u64, u64),
+    running: [u64; 3],
     edges: [u8; NODES_MAX],
     view: View,
     quorate: bool,
@@ -141,7 +142,7 @@ impl Supervisor {
             reported: Reported {
                 row: 0,
                 restarting: 0,
-                running: (0, 0),
+                running: [0; 3],
                 edges: [0; NODES_MAX],
                 view,
                 quorate: false,
@@ -402,15 +403,6 @@ impl Supervisor {
             self.update_views(membership::Input::Row { heard }, kernel, now_ns);
         }
         self.gates.shorten_wait(kernel, now_ns);
-    }
-
-    /// A stalled or dead daemon is not in the row, but its machine is on.
-    fn report_running(&mut self) {
-        let daemons = self.membership.heard_by_members();
-        let machines = daemons | self.detector.heard_without_daemon();
-        if std::mem::replace(&mut self.reported.running, (machines, daemons)) != (machines, daemons) {
-            self.outputs.push_back(Output::Controller(ToController::Heard { machines, daemons }));
-        }
     }
 
     fn accept(&mut self, slot: u8, incarnation: u64, previous: Option<u64>, kernel: &mut impl Kernel) {

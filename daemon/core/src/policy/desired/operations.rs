@@ -44,7 +44,7 @@ pub enum OperationPhase {
     NotStopped,
     /// A resource does not run again.
     NotStarted,
-    /// It was committed too late, or a node whose release would ignore it has joined.
+    /// It was committed too late, a node whose release would ignore it has joined, or a later command has overruled a drill.
     Cancelled,
 }
 
@@ -203,6 +203,16 @@ impl Desired {
             ..Location::default()
         };
         self.locations.extend(self.resources.iter().any(|it| it.name == name).then_some(ban));
+    }
+
+    /// The resource's own `target_role` counts first, then those of its group and its clone.
+    pub(crate) fn is_disabled(&self, name: &str) -> bool {
+        let group = self.groups.iter().find(|it| it.members.iter().any(|member| member == name));
+        let clone = self.clones.iter().find(|it| it.of == group.map_or(name, |it| &it.name));
+        let own =
+            self.resources.iter().find(|it| it.name == name).and_then(|it| self.whole(it).meta.target_role);
+        let outer = [group.map(|it| &it.meta), clone.map(|it| &it.meta), Some(&self.defaults)];
+        own.or_else(|| outer.into_iter().flatten().find_map(|it| it.target_role)) == Some(Role::Stopped)
     }
 
     /// The clone with this name, or of the resource or group with this name.

@@ -11,7 +11,7 @@ use crate::failover::catalogue::Catalogue;
 use crate::failover::executor::interface::ExecutorOutput;
 use crate::failover::interface::Act;
 use crate::failover::message::{ByResource, Ended, Key, Record, Update};
-use crate::policy::desired::{Action, Failures, Moment};
+use crate::policy::desired::{Action, Failures, Moment, Resource};
 use crate::policy::plan::Task;
 
 /// Whether a resource with failures has stopped here, and is no longer configured as it was then. A failed stop still counts as active, so
@@ -29,7 +29,30 @@ const fn ends_with_boot(failures: &Failures) -> bool {
     failures.lasting.is_none() && failures.last.is_some()
 }
 
+fn is_lost_address(record: &Record) -> bool {
+    let has_failed_running: bool =
+        record.failed.is_some_and(|failed| failed.action == Action::Monitor) && !record.start_failed;
+    has_failed_running && record.is_broken() && !record.addresses.is_empty()
+}
+
 impl Own {
+    /// Each with the definition that it was started with.
+    pub(in crate::failover::executor) fn lost_addresses(&self) -> impl Iterator<Item = (&Key, &Resource)> {
+        let lost = self.records.iter().filter(|(_, record)| is_lost_address(record));
+        lost.filter_map(|(key, _)| Some((key, &**self.definitions.get(key)?)))
+    }
+
+    /// Takes the last failure of an address back. The news.
+    pub(in crate::failover::executor) fn recover(&mut self, key: Key) -> Option<Update> {
+        let record: &mut Record = self.records.get_mut(&key).filter(|record| is_lost_address(record))?;
+        record.failed = None;
+        record.fail_count = record.fail_count.saturating_sub(1);
+        if record.fail_count == 0 {
+            record.last_failure = None;
+        }
+        Some(Update { key, record: record.clone(), ended: None, reason: "it works again".to_owned() })
+    }
+
     /// Failures in lives before this one: by this node's disk, and then, once, by the first state that is committed, for the disk may
     /// have missed something. The news.
     pub(in crate::failover::executor) fn recall(

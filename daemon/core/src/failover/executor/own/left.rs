@@ -44,6 +44,7 @@ impl Own {
     pub(in crate::failover::executor) fn abandon(&mut self, key: Key) -> Option<Update> {
         let record = self.records.get_mut(&key)?;
         (record.role, record.addresses) = (Role::Stopped, Vec::new());
+        record.failed = None;
         record.hold(self.quorate && !self.is_frozen);
         Some(Update { key, record: record.clone(), ended: None, reason: String::new() })
     }

@@ -149,5 +149,6 @@ impl Own {
 fn forget_removed(key: &Key, record: &mut Record, catalogue: &Catalogue) {
     if !record.is_active() && record.in_flight.is_none() && catalogue.resource(&key.resource).is_none() {
         record.definition = Definition::Missing;
+        record.may_arrive = false;
     }
 }

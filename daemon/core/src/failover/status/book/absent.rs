@@ -126,7 +126,8 @@ impl Book {
 
     fn pages(&self, is_wanted: impl Fn(u8, &Node) -> bool) -> Vec<Fact> {
         // A missing record reads as stopped.
-        let matters = |it: &Record| it.is_active() || it.is_refused || it.failures().is_some();
+        let matters =
+            |it: &Record| it.is_active() || it.is_refused || it.may_arrive || it.failures().is_some();
         let mut facts = Vec::new();
         for (slot, node) in self.nodes.iter().filter(|(slot, node)| is_wanted(**slot, node)) {
             facts.push(Fact::Node(*slot, Box::new(self.recollection(node))));

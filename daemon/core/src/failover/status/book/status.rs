@@ -49,7 +49,11 @@ impl Book {
                 needs_probe((&peer.name, node), key, it, catalogue) && self.mutation != Mutation::StaleTrusted
             };
             let is_unknown = |key: &Key, it: &Record| {
-                is_open(key, it) || state == NodeState::Unclean && !it.is_active() && is_stale(key, it)
+                let may_have_arrived = || it.may_arrive && catalogue.is_probed(key) && !self.is_located(key);
+                is_open(key, it)
+                    || state == NodeState::Unclean
+                        && !it.is_active()
+                        && (is_stale(key, it) || may_have_arrived())
             };
             let is_searched = traits.searched == catalogue.foreign && !node.is_doubtful();
             let unleased = catalogue.desired.notes.memory.unleased.get(&peer.name);

@@ -4,7 +4,6 @@ use core::net::IpAddr;
 
 use super::attempts::{ClaimAttempts, ClaimEvent, MS};
 use crate::failover::{Key, Member};
-use crate::node::controller::resumption::is_unmanaged;
 use crate::policy::desired::ProviderClaim;
 use crate::policy::signal::{NodeSignal, SignalKind, SignalName};
 
@@ -97,9 +96,10 @@ impl ClaimedAddress {
 
     /// Whether its commands may run.
     pub(super) fn is_managed(&self, key: &Key, member: Member<'_>) -> bool {
-        member.definition(&key.resource).is_some_and(|(it, _)| {
-            self.was_displaced && self.attempts.is_some() || !member.is_maintained() && !is_unmanaged(&it)
-        })
+        // A start during a hold is of no use without its claim.
+        let is_unclaimed: bool =
+            self.attempts.as_ref().is_some_and(|attempts| self.was_displaced || !attempts.is_held);
+        member.definition(&key.resource).is_some() && (is_unclaimed || member.hold(&key.resource).is_none())
     }
 
     /// A node that joins may have served it.

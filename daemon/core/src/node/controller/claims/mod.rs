@@ -8,7 +8,7 @@ mod attempts;
 mod queue;
 
 use core::net::IpAddr;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringbeat_common::view::View;
 
@@ -25,6 +25,8 @@ use crate::policy::signal::{SignalChange, SignalName};
 
 /// The wait for the next view after the supervisor has refused a claim, in ns.
 const REFUSED_NS: u64 = 20_000_000;
+/// A drill fails after so many refused claims in a row.
+const DRILL_REFUSALS: u64 = 3;
 
 /// One run of `claim` or `claim_check`.
 #[derive(Clone, Debug)]
@@ -100,6 +102,13 @@ impl ProviderClaims {
             self.providers.entry(program).or_default().addresses.insert(key, entry);
         }
         self.dropped.extend(before.into_values().flat_map(|it| it.names));
+    }
+
+    /// Whether the provider of one of these addresses has refused this node's claims repeatedly.
+    pub(super) fn is_refused(&self, resources: &BTreeSet<String>) -> bool {
+        let refusing = self.providers.values().filter(|queue| queue.refusals >= DRILL_REFUSALS);
+        let mut addresses = refusing.flat_map(|queue| queue.addresses.keys());
+        addresses.any(|key| resources.contains(&key.resource)) && self.mutation != Mutation::DrillAwaitsClaim
     }
 
     /// Whether a command with this id runs, or waits for its permission.

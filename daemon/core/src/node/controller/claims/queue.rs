@@ -243,7 +243,16 @@ impl ProviderQueue {
             return false;
         }
         let is_any_better: bool = rounds >= SHARED_FAILURE_FACTOR || mutation == Mutation::SharedFailureMoves;
-        let moves: bool = member.other_nodes().any(|slot| is_any_better || is_better(slot));
+        // While the provider answers neither node, it may well send the address here.
+        let shares_outage = |slot: &u8| {
+            attempts.is_unanswered
+                && mutation != Mutation::SharedFailureMoves
+                && self.addresses.values().any(|address| member.has_signal_on(*slot, &address.names[2]))
+        };
+        let moves: bool = member
+            .other_nodes()
+            .filter(|slot| !shares_outage(slot))
+            .any(|slot| is_any_better || is_better(slot));
         if std::mem::replace(&mut self.was_down, !moves) && moves && !is_any_better && !attempts.is_unanswered
         {
             // The outage may just have ended for this node too.

@@ -1,0 +1,21 @@
+//! Reports to the controller which nodes are heard.
+
+use super::{Output, Supervisor};
+use crate::detector::PeerState;
+use crate::node::messages::ToController;
+use crate::slots::bits;
+
+impl Supervisor {
+    /// A stalled or dead daemon is not in the row, but its machine is on.
+    pub(super) fn report_running(&mut self) {
+        let daemons: u64 = self.membership.heard_by_members();
+        let machines: u64 = daemons | self.detector.heard_without_daemon();
+        let restarting: u64 = bits(machines)
+            .filter(|slot| self.detector.peer_state(*slot) == PeerState::Handover)
+            .fold(0, |set, slot| set | 1 << slot);
+        let heard: [u64; 3] = [machines, daemons, restarting];
+        if std::mem::replace(&mut self.reported.running, heard) != heard {
+            self.outputs.push_back(Output::Controller(ToController::Heard { machines, daemons, restarting }));
+        }
+    }
+}
