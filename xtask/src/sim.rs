@@ -58,6 +58,8 @@ enum Simulator {
     Stack,
     /// The same with a few lasting faults in a healthy cluster
     Outages,
+    /// The same with maintenance, unmanaged resources, drills and cluster stops
+    Holds,
 }
 
 impl Simulator {
@@ -69,6 +71,7 @@ impl Simulator {
             Self::State => "state::the_promises_are_kept",
             Self::Failover => "odd_agents_and_builds_keep_their_promises",
             Self::Outages => "outages_keep_their_promises",
+            Self::Holds => "holds_keep_their_promises",
             Self::Stack => "the_stack_keeps_its_promises",
         }
     }

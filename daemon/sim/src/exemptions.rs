@@ -53,12 +53,8 @@ exemptions! {
     LocalStatus: "Status of each node",
     /// A new daemon loses its lease, or is shut down, before it has probed its resources.
     Unprobed: "Before the first probe",
-    /// A node is in maintenance, or some node has yet to learn that this has ended.
-    Maintenance: "Node maintenance",
     /// A node has been absent since the others started, and may be booting.
     LateNode: "Late node",
-    /// Many plans in a row have had something to do.
-    Backoff: "Backoff",
     /// A node cannot read the configuration.
     OldBuild: "Older release",
 }

@@ -4,6 +4,8 @@ mod coordinator;
 mod devices;
 mod gateways;
 mod grace;
+mod holds;
+mod migrations;
 mod mutants;
 mod operations;
 mod outages;

@@ -221,7 +221,10 @@ impl World {
 
     /// The service interface loses its carrier, or gets it back.
     pub(crate) fn set_carrier(&mut self, slot: u8, is_up: bool) {
-        self.note_failure(slot, None, Action::Start);
+        self.busy_for(0);
+        self.facts.holds.unplugged_ns.insert(slot, self.now_ns);
+        self.facts.carrier_ns[usize::from(slot)] = self.now_ns;
+        self.observe();
         let host = &mut self.upper.machines[usize::from(slot)].host;
         host.outages = if is_up { host.outages.saturating_sub(1) } else { host.outages + 1 };
         let ifindex = host.ifindex;

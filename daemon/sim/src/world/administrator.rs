@@ -57,6 +57,7 @@ pub(crate) struct Followed {
 #[derive(Debug, Default)]
 pub(crate) struct Administrator {
     pub(crate) followed: Vec<Followed>,
+    pub(crate) last_word: super::promises::last_word::LastWord,
     /// The instances whose last action was a stop.
     pub(crate) stopped: BTreeSet<(u8, String)>,
     /// The daemons that are to stay down for a while once they have exited.
@@ -135,7 +136,7 @@ impl World {
         if *request == AdminRequest::StopCluster {
             self.nodes.iter_mut().for_each(|it| it.daemon.has_started_into_stop = false);
         }
-        self.facts.episode.has_change = true;
+        super::promises::last_word::note_request(self, request);
         let until_ns =
             if self.dice.permille(300) { self.now_ns + self.dice.within(0, 1500 * MS) } else { u64::MAX };
         let is_drill = matches!(request, AdminRequest::Drill(..));

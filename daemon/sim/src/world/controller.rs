@@ -21,7 +21,7 @@ use ringbeat_core::state::Entry;
 use super::World;
 use super::node::Daemon;
 use super::plan::{Fault, MS};
-use super::promises::{agreed_status, needless, nothing_old, operations, timely, undisturbed};
+use super::promises::{agreed_status, held, needless, nothing_old, operations, undisturbed};
 use super::story::Story;
 use super::threads::Thread;
 
@@ -120,6 +120,7 @@ impl World {
     }
 
     fn configure(&mut self, slot: u8, entry: &Arc<Entry>, now_ns: u64) {
+        self.daemon(slot).applied = entry.version;
         let story: &Story = &self.upper.story;
         let Daemon { failover, read_ahead, replication, .. } = &mut self.nodes[usize::from(slot)].daemon;
         let ahead = read_ahead.take_if(|(version, _)| *version == entry.version).map(|(_, desired)| desired);
@@ -260,10 +261,15 @@ impl World {
                 self.note(|| format!("{slot} {told:?}"));
             }
             NodeOutput::Released => {
-                // What a node in maintenance leaves running has no supervisor, as after a crash.
+                // What a hold leaves running has no supervisor, as after a crash.
                 let has_ungated = machine.has_ungated();
-                self.facts.episode.dead |=
-                    u64::from(has_ungated && timely::is_maintained(self, slot)) << slot;
+                let configurations = || held::configurations(self, slot);
+                let is_maintained: bool = configurations()
+                    .any(|desired| self.nodes_with(desired, |node| node.maintenance) >> slot & 1 == 1);
+                let leaves_ungated: bool =
+                    has_ungated && configurations().any(super::facts::holds::has_holds);
+                self.facts.episode.dead |= u64::from(leaves_ungated) << slot;
+                self.facts.holds.departed |= u64::from(is_maintained) << slot;
                 self.tell_main(slot, Input::Message(ToSupervisor::Released));
             }
             NodeOutput::SelfFence(reason) => {

@@ -2,7 +2,7 @@
 
 use ringbeat_adapters::node::NodeInput;
 use ringbeat_core::failover::Input;
-use ringbeat_core::node::admin::{AdminRequest, RecoveryCause};
+use ringbeat_core::node::admin::{AdminRequest, HostAction, RecoveryCause};
 use ringbeat_core::node::supervisor;
 use ringbeat_core::policy::desired::Action;
 use ringbeat_core::state::Record;
@@ -50,7 +50,9 @@ impl World {
             Deed::Fence(slot, _)
             | Deed::Vouch(slot, _)
             | Deed::Leave(slot)
+            | Deed::StopDaemon(slot)
             | Deed::Recover(slot)
+            | Deed::Attribute(slot)
             | Deed::Command(slot, _) => self.is_stormy() && is_well(slot),
             // The daemon refuses it if the next one could not write.
             Deed::Restart(slot) => self.is_stormy() && is_well(slot) && !self.has_failed_disk(slot),
@@ -71,6 +73,11 @@ impl World {
                 self.tell_failover(by, Job::Confirm(slot))
             }
             Deed::Vouch(..) => {}
+            Deed::StopDaemon(slot) => self.host_step(HostAction::StopDaemon, slot),
+            Deed::Attribute(slot) => self.tell_failover(
+                slot,
+                Job::Input(Input::Attribute { name: "lag".to_owned(), value: Some(number.to_string()) }),
+            ),
             Deed::Recover(by) => self
                 .tell_failover(by, Job::Operation(AdminRequest::Recover(RecoveryCause::Command(u64::MAX)))),
             Deed::Command(slot, command) => self.command(slot, command),
@@ -132,7 +139,7 @@ impl World {
     }
 
     fn clean_up(&mut self) {
-        self.facts.episode.has_change = true;
+        self.facts.episode.changes.shifts_load = true;
         self.busy_for(0);
         let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive;
         if let Some(slot) = (0..self.plan.nodes).find(lives) {

@@ -16,7 +16,7 @@ use crate::invariants::progress::Progress;
 /// latest. Who starts last waits for others for 100 ms before it leaves them out; a ring that was lost a few times is tried
 /// again after 0.2 s, and after twice as long each time.
 const STABLE_NS: u64 = 3000 * MS;
-/// The same with resources: plans that lead to nothing are made more and more slowly.
+/// The same with resources: failed actions are repeated more and more slowly.
 const RESOURCES_STABLE_NS: u64 = 120_000 * MS;
 
 impl World {

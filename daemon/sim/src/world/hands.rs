@@ -66,6 +66,7 @@ impl World {
         ];
         self.wrong.extend(rules.map(|broken| broken(self, slot, act)).into_iter().flatten());
         promises::operations::note_action(self, slot, act);
+        self.note_instance(slot, act);
         self.upper.number += 1;
         self.upper.plans.begun(act, self.upper.number);
         self.upper.number
@@ -74,7 +75,9 @@ impl World {
     /// `resource` is none for a failure of the service network.
     pub(crate) fn note_failure(&mut self, slot: u8, resource: Option<&str>, action: Action) {
         self.facts.failures.add(slot, resource, action);
-        self.facts.episode.surprises += 1;
+        if let Some(name) = resource {
+            self.note_started(slot, name);
+        }
         self.busy_for(0);
     }
 
@@ -113,10 +116,21 @@ impl World {
         self.count_doubles();
         self.look_at_all(slot);
         let fate = self.fate(self.upper.story.agents);
-        let wait_ns = match fate {
-            Fate::Hangs => 1000 * MS + self.dice.within(0, 100 * MS),
-            _ => self.dice.within(MS / 10, self.upper.story.agents_ms * MS),
-        };
+        let brings_up: bool = matches!(act.task, Task::Start | Task::MigrateTo);
+        let slow_ns: Option<u64> = self
+            .upper
+            .story
+            .slow_start
+            .take_if(|(from_ns, _, name)| {
+                self.now_ns >= super::BEGIN_NS + *from_ns && brings_up && *name == act.key.resource
+            })
+            .map(|(_, length_ns, _)| length_ns);
+        self.busy_for(slow_ns.unwrap_or(0));
+        let wait_ns = slow_ns.unwrap_or(0)
+            + match fate {
+                Fate::Hangs => 1000 * MS + self.dice.within(0, 100 * MS),
+                _ => self.dice.within(MS / 10, self.upper.story.agents_ms * MS),
+            };
         let boot = self.upper.machines[usize::from(slot)].boot;
         let act = Box::new(act);
         self.after(wait_ns, Event::Above(Happening::Acted { slot, boot, session, number, act, fate }));

@@ -374,7 +374,9 @@ impl World {
                 promises::single_active::forget_ended(self);
                 if self.now_ns.is_multiple_of(40 * LOOK_NS) {
                     self.wrong.extend(
-                        promises::timely::overdue(self).or_else(|| promises::operations::stuck(self)),
+                        promises::timely::overdue(self)
+                            .or_else(|| promises::operations::stuck(self))
+                            .or_else(|| promises::independent::broken(self)),
                     );
                     self.follow_operations();
                 }

@@ -30,7 +30,7 @@ use ringbeat_core::node::supervisor::{
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::quorum::Voters;
 use ringbeat_core::srp::{Params, Ring};
-use ringbeat_core::state::{self, Replica, StoreRole};
+use ringbeat_core::state::{self, Place, Replica, StoreRole};
 
 use super::controller::Job;
 use super::group_log::GroupLog;
@@ -92,7 +92,9 @@ pub(crate) struct Daemon {
     pub(crate) failover: FailoverNode,
     pub(crate) key_change: KeyChange,
     pub(crate) restart: DaemonRestart,
-    /// It has found a cluster stop on its disk.
+    /// The last committed version that its failover thread has got.
+    pub(crate) applied: Place,
+    /// It was started by a person or a boot, and has found a finished cluster stop on its disk.
     pub(crate) has_started_into_stop: bool,
     pub(crate) inputs: VecDeque<Input>,
     pub(crate) address_inputs: VecDeque<floating::Input>,
@@ -422,6 +424,7 @@ impl World {
             failover,
             key_change: KeyChange::default(),
             restart: DaemonRestart::default(),
+            applied: Place::NONE,
             has_started_into_stop: false,
             inputs: is_unplugged
                 .then_some(ringbeat_core::node::supervisor::Input::OwnLink { link: 0, up: false })
@@ -513,7 +516,8 @@ impl World {
                 ..RestartState::default()
             };
         }
-        self.daemon(slot).has_started_into_stop = super::promises::operations::has_stop(self, slot);
+        self.daemon(slot).has_started_into_stop =
+            !saved.running.is_active && super::promises::operations::has_finished_stop(self, slot);
         let kept = self.finds_left(slot, saved);
         let disk = &self.nodes[usize::from(slot)].disk;
         let (is_next, is_changing) = (disk.is_next, disk.record.outgoing().is_some());

@@ -23,6 +23,8 @@ pub(crate) enum ProviderKind {
     Locking(u64),
     /// All calls fail for so many ms.
     Down(u64),
+    /// All calls fail from this ms on, until the faults are mended.
+    Expired(u64),
 }
 
 impl ProviderKind {
@@ -31,6 +33,7 @@ impl ProviderKind {
         match self {
             Self::Slow(ms) | Self::Down(ms) => ms,
             Self::Locking(ms) => ms * addresses,
+            Self::Expired(_) => 0,
         }
     }
 }
@@ -82,6 +85,9 @@ impl World {
             return self.tell_failover(slot, NodeInput::Claimed { id, result: ClaimResult::Expired });
         }
         self.note_holders();
+        if begin_by_ns.is_some() && matches!(self.upper.story.provider, Some(ProviderKind::Expired(_))) {
+            self.busy_for(0);
+        }
         let (is_claim, provider) = (begin_by_ns.is_some(), &mut self.upper.provider);
         provider.pending_claims += u32::from(is_claim);
         if is_claim
@@ -154,10 +160,13 @@ impl World {
         }
         let delay_ms = match kind {
             ProviderKind::Down(ms) if passed_ms < ms => return true,
+            ProviderKind::Expired(ms) if passed_ms >= ms && self.phase != super::Phase::Mended => {
+                return true;
+            }
             _ if !call.is_claim => return false,
             ProviderKind::Locking(_) if self.now_ns < provider.locked_until_ns => return true,
             ProviderKind::Slow(ms) | ProviderKind::Locking(ms) => ms,
-            ProviderKind::Down(_) => 0,
+            ProviderKind::Down(_) | ProviderKind::Expired(_) => 0,
         };
         provider.locked_until_ns = self.now_ns + delay_ms * MS;
         provider.pending_claims += 1;

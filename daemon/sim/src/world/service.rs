@@ -27,6 +27,8 @@ const UNRECEIVED_NS: u64 = 4000 * MS;
 pub(crate) struct Service {
     /// Who served each of them last.
     last: Vec<Option<u8>>,
+    /// The nodes that have ever served each.
+    holders: Vec<u64>,
     /// When something went wrong or was mended last.
     changed_ns: u64,
     /// For how long no majority has had a ring since then.
@@ -42,6 +44,7 @@ impl Service {
         let resources = usize::from(plan.resources) + 1;
         Self {
             last: vec![None; resources],
+            holders: vec![0; resources],
             changed_ns: 0,
             ringless_ns: 0,
             steady: vec![None; resources],
@@ -124,6 +127,7 @@ impl World {
                 self.note(|| how.clone());
                 self.wrong.push(("one_holder", how));
             }
+            self.service.holders[usize::from(resource)] |= 1 << slot;
             let last = self.service.last[usize::from(resource)].replace(slot);
             if last != Some(slot) {
                 self.counts.moved += u64::from(last.is_some());
@@ -156,12 +160,13 @@ impl World {
     }
 
     /// Whether something keeps a majority that hears each other from a view with a lease.
-    fn is_held_up(&self) -> bool {
+    fn is_held_up(&self, resource: u8) -> bool {
         // A node that starts takes epochs above all that it had reserved, so the others have to write before they follow it.
         let awaits_disk = self.nodes.iter().any(|node| node.is_alive && node.daemon.writes > 0)
             || self.plan.next.is_some() && self.slots(|slot| self.has_failed_disk(slot)) != 0;
         Exemption::StalledDaemon.excuses(self.has_stalled_daemon())
-            || Exemption::FailedResource.excuses(self.facts.failures.any_of_network())
+            || Exemption::FailedResource
+                .excuses(self.facts.failures.any_of_network(self.service.holders[usize::from(resource)]))
             || Exemption::FailedDisk.excuses(awaits_disk)
             || Exemption::Recovery.excuses(self.facts.has_recovered && self.survivors() != 0)
     }
@@ -202,7 +207,7 @@ impl World {
         let startup_ns = (20 * self.plan.interval_ns).max(100 * MS);
         for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
-            if passed_ns < startup_ns + SERVED_NS || holder.is_none() && self.is_held_up() {
+            if passed_ns < startup_ns + SERVED_NS || holder.is_none() && self.is_held_up(resource) {
                 continue;
             }
             let Some(holder) = holder else {
@@ -212,7 +217,7 @@ impl World {
             };
             let lapses = self.nodes[usize::from(holder)].kernel.table.load(lease::LAPSES);
             let before = *self.service.steady[usize::from(resource)].get_or_insert((holder, lapses));
-            if before != (holder, lapses) && !self.is_held_up() {
+            if before != (holder, lapses) && !self.is_held_up(resource) {
                 let how = format!(
                     "address {resource} was served by (node, lapses) {before:?}, now {:?}",
                     (holder, lapses)

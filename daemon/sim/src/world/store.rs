@@ -83,25 +83,30 @@ impl World {
         let (version, life) = (entry.version, self.nodes[usize::from(slot)].session.into());
         let is_durable = self.upper.log.is_durable(&self.upper.electorate, version);
         self.upper.log.commits.push(Commit { slot, life, version, is_durable });
-        if let Some(desired) = self.upper.story.value(&entry.change.value)
+        if let Some(desired) = self.upper.story.value(&entry.change.value).cloned()
             && self.facts.configuration.as_ref().is_none_or(|(known, _)| *known < version)
         {
             // The last configuration is new to the old builds, even if it equals one that they could not read.
             let is_first_read =
                 self.upper.story.old_builds != 0 && self.calm.is_some() && entry.change.author == "somebody";
-            if self.facts.desired() != Some(desired) || is_first_read {
-                self.facts.episode.has_change = true;
-                self.facts.episode.replaced.extend(self.facts.configuration.take().map(|it| it.1));
-                self.facts.changed_ns = self.facts.changed_ns.max(self.now_ns);
-                self.facts.episode.surprises += 1;
+            if self.facts.desired() != Some(&desired) || is_first_read {
+                self.note_change(&desired);
+                self.facts.changed_version = version;
             }
             let operations =
                 self.upper.story.read(&entry).map(|it| it.notes.operations.clone()).unwrap_or_default();
             if operations != self.facts.operations {
-                (self.facts.operations, self.facts.episode.has_change) = (operations, true);
+                for operation in &operations {
+                    if !self.facts.operations.contains(operation) {
+                        self.note_operation(operation);
+                    }
+                }
+                let broken = super::promises::last_word::broken(self, &operations);
+                self.wrong.extend(broken);
+                self.facts.operations = operations;
                 self.facts.changed_ns = self.facts.changed_ns.max(self.now_ns);
             }
-            self.facts.configuration = Some((version, Arc::clone(desired)));
+            self.facts.configuration = Some((version, desired));
         }
         self.note(|| format!("{slot} knows that {} is committed", name(version)));
         self.tell_failover(slot, Job::Committed(entry));

@@ -38,6 +38,8 @@ pub(crate) enum Deed {
     MoveByHand(u8, u8),
     /// A node is told to stop: what runs there goes elsewhere first.
     Leave(u8),
+    /// The same, and the daemon stays down for a while.
+    StopDaemon(u8),
     /// A machine crashes, and has lost the cluster's state when it boots.
     Lose(u8),
     /// Somebody looks at a machine, and if it is off he says so: it needs no device.
@@ -54,6 +56,8 @@ pub(crate) enum Deed {
     Restart(u8),
     /// An administrative operation is asked of a node.
     Command(u8, Command),
+    /// An agent reports another value of a node attribute, such as a replica's lag.
+    Attribute(u8),
 }
 
 impl Deed {
@@ -65,13 +69,13 @@ impl Deed {
             Self::Cleanup => 1,
             Self::Fence(..) => 2,
             Self::Die(..) | Self::MoveByHand(..) => 3,
-            Self::Leave(_) => 4,
+            Self::Leave(_) | Self::StopDaemon(_) => 4,
             Self::Lose(_) => 5,
             Self::Vouch(..) | Self::Recover(_) => 6,
             Self::Tamper(..) => 7,
             Self::Unplug(..) => 8,
             Self::Recreate(_) => 9,
-            Self::Restart(_) | Self::Command(..) => 10,
+            Self::Restart(_) | Self::Command(..) | Self::Attribute(_) => 10,
         }
     }
 }
@@ -124,6 +128,8 @@ pub(crate) struct Story {
     pub(crate) agents: Odds,
     /// The longest that one takes which does not hang.
     pub(crate) agents_ms: u64,
+    /// The first start or migration of this resource after this time takes so many ns more.
+    pub(crate) slow_start: Option<(u64, u64, String)>,
     pub(crate) devices: Odds,
     /// The clock of a frozen machine stands still too.
     pub(crate) misses_pauses: bool,

@@ -5,16 +5,14 @@ use std::sync::Arc;
 
 use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy};
 
+use super::changes::ChangeScope;
+use super::holds::has_holds;
 use crate::exemptions::Exemption;
 use crate::world::World;
 use crate::world::plan::MS;
 
 /// A healthy cluster in which nothing has happened for so long, beyond its configured delays, has nothing left to do.
 const REST_NS: u64 = 2000 * MS;
-/// The longest pause between two plans, on a slow clock.
-const BACKOFF_NS: u64 = 11_500 * MS;
-/// Plans cannot have been slowed down by fewer actions.
-const BACKOFF_ACTIONS: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Episode {
@@ -34,28 +32,17 @@ pub(crate) struct Episode {
     pub(crate) ungated: u64,
     /// A machine has stalled, so its timeouts are longer for a while.
     pub(crate) has_stall: bool,
-    /// The configuration has changed, or failures were cleaned up.
-    pub(crate) has_change: bool,
+    pub(crate) changes: ChangeScope,
     /// The configurations that have been replaced. A node that is cut off may still act on one.
     pub(crate) replaced: Vec<Arc<Desired>>,
     /// The resources that have run twice.
     pub(crate) doubled: BTreeSet<String>,
-    /// Failed actions, probes that have found something, and changes: each causes a new plan.
-    pub(crate) surprises: u32,
-}
-
-impl Episode {
-    /// How long the coordinator may pause between two plans.
-    pub(crate) const fn backoff_ns(&self) -> u64 {
-        if self.surprises >= BACKOFF_ACTIONS { BACKOFF_NS } else { 0 }
-    }
 }
 
 impl World {
     pub(super) fn observe_episode(&mut self) {
         let (all, starved) = (self.slots(|_| true), self.starved());
-        let common =
-            self.facts.partitions.iter().map(|it| it.members).reduce(|all, it| all & it).unwrap_or(0);
+        let common: u64 = self.facts.common();
         let ungated = self.slots(|slot| self.upper.machines[usize::from(slot)].has_ungated());
         let armed = self.slots(|slot| self.upper.machines[usize::from(slot)].watchdog.is_some());
         let leaving = self.slots(|slot| self.nodes[usize::from(slot)].daemon.is_leaving);
@@ -82,13 +69,19 @@ impl World {
             self.slots(|one| (0..self.plan.nodes).any(|other| other != one && is_apart(one, other)))
         };
         let delay_ms = self.facts.desired().and_then(|it| it.defaults.failback_delay_ms).unwrap_or(0);
-        let rest_ns = REST_NS + delay_ms * MS + self.facts.episode.backoff_ns();
+        let rest_ns = REST_NS + delay_ms * MS;
         let is_restarting =
             self.facts.operations.iter().any(|it| !it.phase.has_ended() && !it.stops_cluster());
         let (facts, is_healthy) = (&mut self.facts, common == all && starved == 0 && self.upper.wishes == 0);
         if is_healthy && !is_restarting && !self.upper.is_doubled && self.now_ns > facts.changed_ns + rest_ns
         {
-            (facts.episode, facts.watched) = (Episode::default(), armed);
+            let ended: Episode = std::mem::take(&mut facts.episode);
+            facts.watched = armed;
+            facts.rested_ns = self.now_ns;
+            // A hold postpones the effect of changes.
+            if facts.desired().is_some_and(has_holds) {
+                facts.episode.changes = ended.changes;
+            }
         }
         facts.watched &= !(common & facts.episode.dead | leaving);
         // Partitions that all may act fence each other.

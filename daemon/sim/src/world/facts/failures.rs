@@ -45,8 +45,9 @@ impl Failures {
         self.all.is_empty()
     }
 
-    pub(crate) fn any_of_network(&self) -> bool {
-        self.all.iter().any(|it| it.resource.is_none())
+    /// Whether the service network has failed on one of these nodes.
+    pub(crate) fn any_of_network(&self, nodes: u64) -> bool {
+        self.all.iter().any(|failure| failure.resource.is_none() && nodes >> failure.slot & 1 == 1)
     }
 
     pub(crate) fn any_of(&self, desired: &Desired, names: &BTreeSet<&str>) -> bool {

@@ -2,8 +2,10 @@
 //!
 //! The promises are judged by this, never by what a daemon believes.
 
+mod changes;
 mod episode;
 mod failures;
+pub(crate) mod holds;
 mod network;
 mod partitions;
 
@@ -27,20 +29,29 @@ pub(crate) struct Facts {
     pub(crate) partitions: Vec<Partition>,
     pub(crate) episode: Episode,
     pub(crate) failures: Failures,
+    pub(crate) holds: holds::HoldFacts,
+    /// The replaced configurations by which some node may still act, or still runs a resource without its gate.
+    pub(crate) unapplied: Vec<Arc<Desired>>,
     /// An administrator has declared a majority off.
     pub(crate) has_recovered: bool,
     /// The latest configuration that was committed.
     pub(crate) configuration: Option<(Place, Arc<Desired>)>,
+    /// The last version that has changed more than the notes.
+    pub(crate) changed_version: Place,
     /// The operations in it.
     pub(crate) operations: Vec<StoredOperation>,
     /// When a fault last began or ended, or an administrator, an agent or a fence device did something.
     pub(crate) changed_ns: u64,
     /// The nodes whose watchdog was armed when the cluster was last at rest, and that have not rejoined since.
     pub(crate) watched: u64,
+    /// When that was.
+    pub(crate) rested_ns: u64,
     /// When each node's daemon last started, other than by a graceful restart.
     pub(crate) started_ns: Vec<u64>,
     /// When each node's disk last took all writes.
     pub(crate) written_ns: Vec<u64>,
+    /// When the service interface of each node last lost its carrier, or got it back.
+    pub(crate) carrier_ns: Vec<u64>,
 }
 
 impl Facts {
@@ -50,15 +61,20 @@ impl Facts {
             network: Connectivity::new(nodes),
             pair: PairHistory::default(),
             partitions: Vec::new(),
-            episode: Episode { has_change: true, ..Episode::default() },
+            episode: Episode::default(),
+            holds: holds::HoldFacts::default(),
+            unapplied: Vec::new(),
             failures: Failures::default(),
             has_recovered: false,
             configuration: None,
+            changed_version: Place::NONE,
             operations: Vec::new(),
             watched: 0,
+            rested_ns: 0,
             changed_ns: super::BEGIN_NS,
             started_ns: vec![super::BEGIN_NS; nodes],
             written_ns: vec![0; nodes],
+            carrier_ns: vec![0; nodes],
         }
     }
 
@@ -66,10 +82,19 @@ impl Facts {
         self.configuration.as_ref().map(|(_, desired)| &**desired)
     }
 
-    /// Whether the user has accepted a risk, in the latest configuration or in one that it has just replaced.
+    /// The nodes that are in every partition which may provide service.
+    pub(crate) fn common(&self) -> u64 {
+        self.partitions
+            .iter()
+            .map(|partition| partition.members)
+            .reduce(|all, members| all & members)
+            .unwrap_or(0)
+    }
+
+    /// Whether the user has accepted a risk, in the latest configuration or in one that some node still follows.
     pub(crate) fn accepts(&self, risk: impl Fn(&Desired) -> bool) -> bool {
         self.desired().is_some_and(&risk)
-            || Exemption::NewProtection.excuses(self.episode.replaced.iter().any(|it| risk(it)))
+            || Exemption::NewProtection.excuses(self.unapplied.iter().any(|former| risk(former)))
     }
 }
 
@@ -96,6 +121,9 @@ impl World {
             self.observe_pair();
             self.facts.partitions = partitions::find(self);
             self.observe_episode();
+            self.observe_applied();
+            self.observe_holds();
+            super::promises::last_word::observe(self);
         }
     }
 

@@ -1,6 +1,6 @@
 //! No node is fenced or reset, and no resource is stopped or demoted, without a fault or a request that needs it.
 //!
-//! A graceful restart, a reload, a full disk, a drifting clock and the loss of one of two links never do.
+//! A graceful restart, a reload, a full disk, a drifting clock, the end of a hold and the loss of one of two links never do.
 
 use ringbeat_core::failover::Act;
 use ringbeat_core::policy::desired::{Fence, Kind, PlacementStrategy};
@@ -39,18 +39,13 @@ fn is_cut(world: &World, slot: u8, has_grace: bool) -> bool {
     let steady = world.slots(|_| true) & !(episode.impaired | episode.dead | episode.leaving);
     let may_lack_quorum = world.pair().is_none() && !world.plan.has_quorum(steady);
     Exemption::EitherEnd.excuses((episode.cut >> slot & 1 == 1 || may_lack_quorum) && !is_hidden)
-        || Exemption::StalledDaemon.excuses(world.facts.episode.interrupted >> slot & 1 == 1)
 }
 
 /// A device is asked to power a node off, or the node fences itself.
 pub(crate) fn fencing(world: &World, target: u8) -> Option<Broken> {
     let is_needed = world.facts.episode.impaired >> target & 1 == 1 || is_condemned(world, target);
-    (!is_needed
-        && !is_starved(world, target)
-        && !is_cut(world, target, true)
-        && !Exemption::Unprobed
-            .excuses(world.facts.episode.leaving >> target & 1 == 1 && is_unprobed(world, target)))
-    .then(|| ("needless_fencing", format!("{target} is healthy, and is fenced")))
+    (!is_needed && !is_starved(world, target) && !is_cut(world, target, true))
+        .then(|| ("needless_fencing", format!("{target} is healthy, and is fenced")))
 }
 
 /// Whether a daemon cannot know yet that nothing runs on its node.
@@ -69,7 +64,7 @@ pub(crate) fn reset(world: &World, slot: u8) -> Option<Broken> {
     let is_needed = (episode.impaired & episode.ungated) >> slot & 1 == 1 || is_condemned(world, slot);
     (!is_needed
         && !is_starved(world, slot)
-        && !Exemption::StalledDaemon.excuses(episode.interrupted >> slot & 1 == 1)
+        && !Exemption::StalledDaemon.excuses((episode.interrupted & episode.ungated) >> slot & 1 == 1)
         && !Exemption::Unprobed.excuses(episode.impaired >> slot & 1 == 1 && is_unprobed(world, slot)))
     .then(|| ("needless_reset", format!("the watchdog of {slot} resets it")))
 }
@@ -87,7 +82,21 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let has_lost_gateways = is_availability_first(world)
         && !desired.cluster.gateways.is_empty()
         && world.upper.machines[usize::from(slot)].host.outages > 0;
-    let is_needed = episode.has_change
+    let changes = &episode.changes;
+    let hosts: u64 =
+        names.iter().filter_map(|name| world.facts.holds.hosts.get(*name)).fold(0, |all, hosts| all | hosts);
+    let prefers_other: bool = desired
+        .locations
+        .iter()
+        .any(|location| names.contains(&*location.resource) && location.node != Some(format!("n{slot}")));
+    let is_loose: bool = desired.defaults.resource_stickiness.is_none() || prefers_other;
+    let is_commanded: bool = names.iter().any(|name| changes.resources.contains(*name))
+        || changes.emptied >> slot & 1 == 1
+        || names.len() > 1 && changes.emptied & hosts != 0
+        || changes.shifts_load && (is_loose || may_be_displaced);
+    // The loss of these nodes may move it.
+    let is_moved_by = |nodes: u64| nodes != 0 && is_loose || names.len() > 1 && nodes & hosts != 0;
+    let is_needed = is_commanded
         || absent >> slot & 1 == 1
         || episode.doubled.contains(name)
         || failures.any_of(desired, &names)
@@ -98,7 +107,11 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let is_excused = || {
         is_starved(world, slot)
             || is_cut(world, slot, act.fence != Fence::Lease)
-            || Exemption::FailedDisk.excuses(may_move && episode.starved != 0)
+            || Exemption::FailedDisk.excuses(is_moved_by(episode.starved))
+            || Exemption::StalledDaemon.excuses(episode.interrupted >> slot & 1 == 1)
+            || Exemption::OldBuild
+                .excuses(world.upper.story.old_builds >> slot & 1 == 1 && !episode.replaced.is_empty())
     };
-    (!is_needed && !is_excused()).then(|| ("needless_stop", format!("{slot} begins to {} {name}", act.task)))
+    let promise: &str = if changes.has_ended_hold { "hold_ends_quietly" } else { "needless_stop" };
+    (!is_needed && !is_excused()).then(|| (promise, format!("{slot} begins to {} {name}", act.task)))
 }

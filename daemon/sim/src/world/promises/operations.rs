@@ -9,7 +9,7 @@ use ringbeat_core::keyring::Held;
 use ringbeat_core::node::admin::{
     AdminOperation, AdminProgress, AdminRequest, OperationName, WaitReason, change_progress,
 };
-use ringbeat_core::policy::desired::{Resource, StoredOperation};
+use ringbeat_core::policy::desired::{OperationPhase, Resource};
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::slots::bits;
 
@@ -113,14 +113,18 @@ pub(crate) fn hears_absent(world: &World, slot: u8) -> bool {
     bits(answering & !own.failover.controller().view().members).any(is_wired)
 }
 
-/// Whether a node's disk has a cluster stop.
-pub(crate) fn has_stop(world: &World, slot: u8) -> bool {
-    let stored = world.upper.machines[usize::from(slot)]
-        .record
-        .history
-        .head()
-        .and_then(|it| world.upper.story.read(it));
-    stored.is_some_and(|it| it.notes.operations.iter().any(StoredOperation::stops_cluster))
+/// The phase of the cluster stop on a node's disk.
+fn stored_stop(world: &World, slot: u8) -> Option<OperationPhase> {
+    let stored = world.upper.story.read(world.upper.machines[usize::from(slot)].record.history.head()?)?;
+    stored.notes.operations.iter().rfind(|operation| operation.stops_cluster()).map(|stop| stop.phase)
+}
+
+fn has_stop(world: &World, slot: u8) -> bool {
+    stored_stop(world, slot).is_some()
+}
+
+pub(crate) fn has_finished_stop(world: &World, slot: u8) -> bool {
+    stored_stop(world, slot) > Some(OperationPhase::Stopping)
 }
 
 /// Whether the administrator has stopped the cluster, and not all of these nodes have been started since.
@@ -153,7 +157,7 @@ pub(crate) fn pending(world: &World) -> impl Iterator<Item = (u8, AdminOperation
 pub(crate) fn stuck(world: &World) -> Option<Broken> {
     let is_healthy =
         world.in_force.is_empty() && world.facts.failures.is_empty() && world.facts.failures.devices == 0;
-    if !is_healthy || world.now_ns < world.facts.changed_ns + STEP_NS + world.facts.episode.backoff_ns() {
+    if !is_healthy || world.now_ns < world.facts.changed_ns + STEP_NS {
         return None;
     }
     if pending(world).any(|(_, it)| it.name == OperationName::Recover && it.id.is_none()) {

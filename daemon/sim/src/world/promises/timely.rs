@@ -1,15 +1,19 @@
 //! What is due while a fault lasts: service returns if the remaining nodes may provide it, a node without quorum stops its
 //! resources, and a double ends once its nodes can join each other.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use ringbeat_core::failover::{Key, watchdog_wait_ms};
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::policy::BOOT_WAIT_MS;
 use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, Role};
 
 use super::single_active::{is_availability_first, keeps_resources};
-use super::{floating, notified, operations};
+use super::{floating, held, notified, operations};
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
+use crate::world::facts::holds::is_marked;
 use crate::world::facts::related;
 use crate::world::plan::MS;
 use crate::world::{BEGIN_NS, World};
@@ -27,12 +31,10 @@ pub(crate) fn overdue(world: &World) -> Option<Broken> {
     let provider_ms = story.provider.map_or(0, |it| it.needs_ms(story.desired[0].resources.len() as u64));
     let due_ns = world.facts.changed_ns + STEP_NS + (delays.max()? + provider_ms) * MS;
     let late_ns = world.now_ns.checked_sub(due_ns)?;
-    pending(world).filter(|_| !Exemption::Backoff.excuses(late_ns < world.facts.episode.backoff_ns())).filter(
-        |it| {
-            !Exemption::LateNode
-                .excuses(it.0 == "service" && late_ns < BOOT_WAIT_MS * MS && has_late_node(world))
-        },
-    )
+    pending(world).filter(|(promise, _)| {
+        !Exemption::LateNode
+            .excuses(*promise == "service" && late_ns < BOOT_WAIT_MS * MS && has_late_node(world))
+    })
 }
 
 fn has_late_node(world: &World) -> bool {
@@ -49,41 +51,75 @@ fn has_late_node(world: &World) -> bool {
 
 /// What the cluster has yet to do.
 pub(crate) fn pending(world: &World) -> Option<Broken> {
-    let desired = world.facts.desired()?;
-    desired.resources.iter().filter(|it| is_managed(desired, &it.name)).find_map(|resource| {
+    let desired = world.facts.desired().filter(|desired| !desired.is_trial())?;
+    desired.resources.iter().find_map(|resource| {
         let broken = unserved(world, desired, resource)
             .or_else(|| unstopped(world, desired, resource))
             .or_else(|| doubled(world, resource))
             .or_else(|| misdirected(world, resource))?;
-        // A blocked double keeps the gate of all services shut, also if one of its two processes has never served.
-        let is_twice = |name: &&String| {
-            let has_it = |slot: u8| world.lone(slot).any(|(key, _)| key.resource == **name);
-            world.facts.episode.doubled.contains(*name) || world.slots(has_it).count_ones() > 1
-        };
-        let doubles = desired.resources.iter().map(|it| &it.name).filter(is_twice).map(String::as_str);
-        let is_blocked = world.facts.failures.block(desired, &related(desired, &resource.name))
-            || world.facts.failures.block(desired, &doubles.collect())
-            || world.upper.story.refusing != 0 && retries_in_place(desired);
-        let is_excused = Exemption::FailedResource.excuses(is_blocked)
-            || (0..world.plan.nodes).any(|slot| is_maintained(world, slot))
-            || Exemption::OldBuild.excuses(world.upper.story.old_builds != 0 && world.calm.is_none());
+        let names = related(desired, &resource.name);
+        let is_blocked: bool = world.facts.failures.block(desired, &names)
+            || is_behind_blocked_double(world, desired, &names)
+            || world.upper.story.refusing != 0
+                && world.facts.failures.any_of(desired, &names)
+                && retries_in_place(desired, &names);
+        let is_excused: bool = Exemption::FailedResource.excuses(is_blocked)
+            || Exemption::OldBuild.excuses(
+                broken.0 != "service" && held::present_on(world, resource) & unable_to_read(world) != 0,
+            );
         (!is_excused).then_some(broken)
     })
 }
 
-pub(crate) fn is_maintained(world: &World, slot: u8) -> bool {
-    let heads = world.upper.machines.iter().filter_map(|it| it.record.history.head());
-    let stored = heads.filter_map(|it| world.upper.story.value(&it.change.value));
-    let configurations =
-        stored.chain(&world.facts.episode.replaced).map(|it| &**it).chain(world.facts.desired());
-    let mut nodes = configurations.flat_map(|it| &it.nodes);
-    Exemption::Maintenance.excuses(nodes.any(|it| it.maintenance && it.name == format!("n{slot}")))
+/// The nodes that cannot read a configuration which they may have got.
+pub(crate) fn unable_to_read(world: &World) -> u64 {
+    let story = &world.upper.story;
+    let heads = || {
+        world
+            .upper
+            .machines
+            .iter()
+            .filter_map(|machine| story.value(&machine.record.history.head()?.change.value))
+    };
+    if story.old_builds != 0
+        && world.calm.is_none()
+        && heads().any(|desired| !Arc::ptr_eq(desired, &story.desired[0]))
+    {
+        story.old_builds
+    } else {
+        0
+    }
+}
+
+/// A blocked double keeps the gate of its nodes shut, also if one of its two processes has never served.
+fn is_behind_blocked_double(world: &World, desired: &Desired, names: &BTreeSet<&str>) -> bool {
+    let gated = || desired.resources.iter().filter(|resource| resource.agent.is_none());
+    let is_blocked_double = |resource: &Resource| {
+        let nodes: u64 = held::present_on(world, resource) | world.started_on(&resource.name);
+        nodes.count_ones() > 1 && world.facts.failures.block(desired, &related(desired, &resource.name))
+    };
+    gated().any(|resource| names.contains(&*resource.name)) && gated().any(is_blocked_double)
+}
+
+/// Whether a resource serves, once, and beside those that it has to run with.
+pub(crate) fn is_healthy(world: &World, desired: &Desired, resource: &Resource) -> bool {
+    let nodes: u64 = servers(world, resource);
+    let is_single: bool = nodes == held::present_on(world, resource) && nodes.count_ones() == 1;
+    let is_sound_clone: bool = desired
+        .clones
+        .iter()
+        .any(|clone| clone.of == resource.name && (!clone.promotable || nodes.count_ones() == 1));
+    (is_single || is_sound_clone)
+        && held::colocated(desired, &resource.name).iter().all(|other| servers(world, other) == nodes)
 }
 
 /// A start that keeps failing is tried on the same node again and again.
-fn retries_in_place(desired: &Desired) -> bool {
+fn retries_in_place(desired: &Desired, names: &BTreeSet<&str>) -> bool {
     !desired.cluster.start_failure_is_fatal
-        || desired.resources.iter().any(|it| it.meta.failure_timeout_ms.is_some())
+        || desired
+            .resources
+            .iter()
+            .any(|resource| names.contains(&*resource.name) && resource.meta.failure_timeout_ms.is_some())
 }
 
 /// An address that has one holder is announced, routed and claimed there, and that node has run MASTER last.
@@ -92,23 +128,21 @@ fn misdirected(world: &World, resource: &Resource) -> Option<Broken> {
     let members = world.facts.partitions.iter().map(|it| it.members).reduce(|all, it| all & it)?;
     let holder = bits(holders & members).next()?;
     let broken = floating::unsettled(world, holders).or_else(|| {
-        notified::broken_among(world, resource, holder, members & !world.facts.episode.leaving)
+        notified::broken_among(
+            world,
+            resource,
+            holder,
+            members & !world.facts.episode.leaving & !world.starved(),
+        )
     })?;
-    (!Exemption::FailedDisk.excuses(world.starved() != 0)
+    (!Exemption::FailedDisk.excuses(world.starved() & holders != 0)
         && !lacks_state(world, members, holders)
         && !has_blocked_ring(world, members))
     .then_some(broken)
 }
 
-fn is_managed(desired: &Desired, name: &str) -> bool {
-    let names = related(desired, name);
-    !desired.cluster.maintenance_mode
-        && !desired.is_trial()
-        && !desired.resources.iter().any(|it| names.contains(&*it.name) && it.meta.is_managed == Some(false))
-}
-
 /// The nodes on which clients reach a resource; of a promotable clone, the promoted instance.
-fn servers(world: &World, resource: &Resource) -> u64 {
+pub(crate) fn servers(world: &World, resource: &Resource) -> u64 {
     let key = Key::of(&resource.name);
     let is_promotable = world
         .facts
@@ -160,7 +194,11 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
     }
     let banned = world.slots(|slot| facts.failures.ban(desired, &names, slot));
     let is_excused = |members: u64| {
-        operations::is_stop_wanted(world, members)
+        let eligible: u64 = held::due_nodes(world, desired, resource, members, eligible);
+        let unable: u64 = unable_to_read(world);
+        members & eligible == 0
+            || Exemption::OldBuild.excuses(unable != 0 && members & eligible & !banned & !unable == 0)
+            || operations::is_stop_wanted(world, members)
             || Exemption::UnmanagedMember.excuses(has_unmanaged_rival(world, desired, resource))
             || Exemption::FailedResource.excuses(members & eligible & !banned == 0)
             || lacks_state(world, members, eligible & !banned)
@@ -179,7 +217,11 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
 fn has_unmanaged_rival(world: &World, desired: &Desired, resource: &Resource) -> bool {
     let mut all = world.upper.story.desired.iter().flat_map(|it| &it.resources);
     resource.address().is_some()
-        && all.any(|it| it.address() == resource.address() && !is_managed(desired, &it.name))
+        && all.any(|rival| {
+            rival.name != resource.name
+                && rival.address() == resource.address()
+                && desired.resources.iter().any(|now| now.name == rival.name && is_marked(desired, now))
+        })
 }
 
 /// Whether the members' disks keep them from running something on one of the `eligible` nodes.
@@ -225,9 +267,11 @@ fn awaits_fencing(world: &World, members: u64, is_ungated: bool) -> bool {
     let lacks_devices =
         story.devices.fails == 1000 || world.facts.failures.devices >= desired.cluster.stonith_max_attempts;
     // A daemon that has started anew does not know whose watchdog was armed.
+    let remembering: u64 =
+        members & world.slots(|slot| world.facts.started_ns[usize::from(slot)] < world.facts.rested_ns);
     let has_watchdogs = story.desired.iter().all(|it| it.cluster.stonith_watchdog_timeout_ms != 0)
         && lost & !world.facts.watched | condemned == 0
-        && bits(members).all(|slot| world.facts.started_ns[usize::from(slot)] == BEGIN_NS);
+        && world.plan.has_quorum(remembering);
     lacks_devices && !has_watchdogs
 }
 
@@ -248,9 +292,8 @@ fn unstopped(world: &World, desired: &Desired, resource: &Resource) -> Option<Br
         machine.agents.running.get(&key).is_some_and(|it| must_end(it.role))
             && !world.plan.has_quorum(heard)
             && heard & world.survivors() == 0
+            && !held::is_kept(world, &resource.name, *slot)
     })?;
-    // A node that was cut off goes by the configuration that it has.
-    let is_due = world.upper.story.desired.iter().all(|it| is_managed(it, &resource.name));
     let is_excused = || {
         let is_arriving = resource.meta.allow_migrate == Some(true)
             && !world.upper.machines[usize::from(slot)].starts.contains_key(&key);
@@ -260,7 +303,7 @@ fn unstopped(world: &World, desired: &Desired, resource: &Resource) -> Option<Br
             || has_blocked_ring(world, network.heard[usize::from(slot)])
             || Exemption::FailedDisk.excuses(world.starved() >> slot & 1 == 1)
     };
-    (is_due && !is_excused())
+    (!is_excused())
         .then(|| ("stopped_without_quorum", format!("{slot} has no quorum, and runs {}", resource.name)))
 }
 
@@ -269,8 +312,11 @@ fn doubled(world: &World, resource: &Resource) -> Option<Broken> {
         world.facts.desired()?.clones.iter().any(|it| it.of == resource.name && !it.promotable);
     let common = world.facts.partitions.iter().map(|it| it.members).reduce(|all, it| all & it)?;
     let both = servers(world, resource) & common;
-    let is_excused =
-        || Exemption::FailedDisk.excuses(world.starved() & both != 0) || lacks_state(world, common, both);
+    let is_excused = || {
+        Exemption::FailedDisk.excuses(world.starved() & both != 0) || lacks_state(world, common, both)
+// Without a gate nothing shows which of the two the hold is for.
+|| Exemption::UnmanagedMember.excuses(resource.agent.is_some() && bits(both).any(|slot| held::is_kept(world, &resource.name, slot)))
+    };
     (both.count_ones() > 1 && !is_plain_clone && !is_excused())
         .then(|| ("double_ends", format!("nodes {both:b} can join each other, and serve {}", resource.name)))
 }
@@ -280,13 +326,9 @@ pub(crate) fn left_running(world: &World, slot: u8) -> Option<Broken> {
     let all = || world.upper.story.desired.iter();
     let mut running = world.upper.machines[usize::from(slot)].agents.running.keys().map(|it| &it.resource);
     let name = running.find(|name| {
-        let holders = world
-            .slots(|it| world.upper.machines[usize::from(it)].agents.running.contains_key(&Key::of(name)));
-        let is_known = world.upper.machines[usize::from(slot)].starts.contains_key(&Key::of(name))
-            || world.nodes[usize::from(slot)].daemon.probed_ns.contains_key(*name);
-        all().all(|it| is_managed(it, name))
-            && !bits(holders).any(|it| is_maintained(world, it))
-            && !Exemption::Unprobed.excuses(!is_known)
+        !held::is_kept(world, name, slot)
+            && !Exemption::LostStore
+                .excuses(world.upper.machines[usize::from(slot)].record.history.head().is_none())
             && !Exemption::FailedResource
                 .excuses(all().any(|it| world.facts.failures.block(it, &related(it, name))))
     })?;
