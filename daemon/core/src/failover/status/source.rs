@@ -33,7 +33,7 @@ impl<'a> StatusSource<'a> {
         let mut status =
             book.status(catalogue, &context.config.peers, context.moment(now_ns), context.quorate)?;
         status.majority |= context.has_survivor;
-        block_ungated(context, book, &mut status, &catalogue.desired.cluster);
+        block_ungated(context, book, &mut status, &catalogue.desired);
         let is_online =
             |name: &str| status.nodes.iter().any(|it| it.name == name && it.state == NodeState::Online);
         let (online, away): (Vec<_>, Vec<_>) =

@@ -6,10 +6,11 @@
 use super::book::Book;
 use crate::failover::context::NodeContext;
 use crate::mutation::Mutation;
-use crate::policy::desired::{NoQuorumPolicy, Properties};
+use crate::policy::desired::{Desired, NoQuorumPolicy, Properties};
 use crate::policy::status::{NodeState, Status};
 
-pub(super) fn block_ungated(context: &NodeContext, book: &Book, status: &mut Status, cluster: &Properties) {
+pub(super) fn block_ungated(context: &NodeContext, book: &Book, status: &mut Status, desired: &Desired) {
+    let cluster: &Properties = &desired.cluster;
     let accepts_doubles = cluster.availability_first == Some(true)
         || cluster.no_quorum_policy == NoQuorumPolicy::Ignore
         || context.mutation == Mutation::UngatedStarted;
@@ -19,8 +20,12 @@ pub(super) fn block_ungated(context: &NodeContext, book: &Book, status: &mut Sta
     }
     for (slot, peer) in context.config.peers.iter().filter(|(_, peer)| peer.votes > 0) {
         let is_lost = |state: NodeState| matches!(state, NodeState::Unclean | NodeState::Unseen);
-        let node =
-            status.nodes.iter_mut().find(|it| it.name == peer.name && is_lost(it.state) && !it.released);
+        // The policy leaves a node alone that has shut down in maintenance. Once a hold has ended, its resources still run there.
+        let is_maintained: bool = desired.nodes.iter().any(|node| node.name == peer.name && node.maintenance);
+        let node = status
+            .nodes
+            .iter_mut()
+            .find(|it| it.name == peer.name && is_lost(it.state) && !(it.released && is_maintained));
         if let (Some(node), Some(page)) = (node, book.nodes.get(slot)) {
             (node.state, node.left_blocked, node.probed) = (NodeState::Unclean, true, !page.is_hearsay());
         }
