@@ -45,6 +45,7 @@ use super::message::{Message, Version};
 use super::news::News;
 use super::status::{ResourceChange, RoutineUpdate, StatusEvent, StatusSource};
 use crate::mutation::Mutation;
+use crate::policy::desired::NoQuorumPolicy;
 use crate::policy::plan::{Plan, Task};
 use crate::timers::Timers;
 
@@ -146,7 +147,10 @@ impl Coordinator {
         let mut members = book.nodes.iter().filter(|(slot, _)| context.view.has(**slot));
         let is_behind: bool =
             can_read && members.any(|(_, node)| node.standing.traits.unread > catalogue.version);
-        is_known && !is_behind
+        // Without quorum it would not come, and resources have to stop all the same.
+        let only_stops: bool =
+            !context.quorate && catalogue.desired.cluster.no_quorum_policy != NoQuorumPolicy::Ignore;
+        is_known && (!is_behind || only_stops)
     }
 
     fn follow_status(&mut self, event: &StatusEvent, source: StatusSource<'_>, now_ns: u64) {
