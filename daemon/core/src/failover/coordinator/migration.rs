@@ -1,7 +1,7 @@
 //! What a live migration makes a start or a shutdown wait for.
 
 use crate::failover::catalogue::Catalogue;
-use crate::failover::message::{Key, Order, Version};
+use crate::failover::message::{Key, Order};
 use crate::failover::status::{StatusSource, ways};
 use crate::mutation::Mutation;
 use crate::policy::desired::Action;
@@ -22,14 +22,14 @@ pub(super) fn possible_arrivals(
     }
     for (slot, node) in source.book.nodes.iter().filter(|(slot, _)| source.context.view.has(**slot)) {
         let traits = &node.standing.traits;
-        if traits.is_released || traits.unread != Version::default() {
+        if traits.is_released {
             continue;
         }
         let started = order.key.as_ref().and_then(|key| node.records.get_key_value(key));
         let released = (order.task == Task::Release && order.slot == *slot).then_some(&node.records);
         let records = started.into_iter().chain(released.into_iter().flatten());
         let open = records.filter(|(key, it)| it.may_arrive && !it.is_active() && catalogue.is_probed(key));
-        // The node then leaves with the mark, and is fenced before the resource starts elsewhere.
+        // If that source cannot be fenced, the node leaves with the mark, and is fenced before the resource starts elsewhere.
         let open = open.filter(|(key, _)| order.task == Task::Start || !has_lost_source(source, key));
         found.extend(open.map(|(key, _)| (*slot, key.clone())));
     }
@@ -40,8 +40,7 @@ pub(super) fn possible_arrivals(
 pub(super) fn settled_arrivals(source: StatusSource<'_>, catalogue: &Catalogue) -> Vec<(u8, Key)> {
     let mut found: Vec<(u8, Key)> = Vec::new();
     for (slot, node) in &source.book.nodes {
-        let takes_orders: bool =
-            source.context.view.has(*slot) && !node.standing.traits.is_released && !source.cannot_read(*slot);
+        let takes_orders: bool = source.context.view.has(*slot) && !node.standing.traits.is_released;
         for (key, record) in node.records.iter().filter(|(_, record)| takes_orders && record.may_arrive) {
             if source.context.quorate
                 && !record.is_active()
@@ -53,6 +52,12 @@ pub(super) fn settled_arrivals(source: StatusSource<'_>, catalogue: &Catalogue) 
         }
     }
     found
+}
+
+/// Whether a migration from a lost node may yet end on this member.
+pub(super) fn awaits_lost_source(source: StatusSource<'_>, slot: u8) -> bool {
+    let mut records = source.book.nodes.get(&slot).into_iter().flat_map(|node| &node.records);
+    records.any(|(key, record)| record.may_arrive && has_lost_source(source, key))
 }
 
 /// Whether an absent node that is not fenced may be sending this resource.

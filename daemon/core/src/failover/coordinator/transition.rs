@@ -21,7 +21,7 @@ use super::interface::{CoordinatorOutput, Outbox, Timer};
 use super::limits::limit_plan;
 use super::load::Load;
 use super::meta::{Meta, meta_of_plan, meta_of_step};
-use super::migration::{is_source, is_target, possible_arrivals, settled_arrivals};
+use super::migration::{awaits_lost_source, is_source, is_target, possible_arrivals, settled_arrivals};
 use super::recheck::next_change_s;
 use super::takeover::Takeovers;
 use crate::failover::catalogue::Catalogue;
@@ -647,7 +647,9 @@ fn is_empty(source: StatusSource<'_>, transition: &Transition, slot: u8) -> bool
     });
     let node = source.book.nodes.get(&slot);
     let is_busy = node.is_some_and(|node| node.records.values().any(|record| record.in_flight.is_some()));
-    !is_sought && !is_busy && !is_target(source, slot) && !is_source(source, slot)
+    let awaits_fencing: bool =
+        transition.plan.steps.iter().any(|step| step.task == Task::Fence) && awaits_lost_source(source, slot);
+    !is_sought && !is_busy && !awaits_fencing && !is_target(source, slot) && !is_source(source, slot)
 }
 
 /// Without quorum a resource stays as it is if it would have to start where it was not.
