@@ -89,10 +89,14 @@ fn maintenance(number: u64, dice: &mut SplitMix) -> Seed {
     for _ in 0..dice.within(1, 4) {
         at_ms += dice.within(1, 2500);
         let slot: u8 = if dice.permille(600) { held } else { dice.index(seed.plan.nodes.into()) as u8 };
-        match dice.index(9) {
+        match dice.index(11) {
             0 | 1 => seed.story.deeds.push((at_ms * MS, Deed::StopDaemon(slot))),
             2 | 3 => seed.story.deeds.push((at_ms * MS, Deed::Unplug(slot, dice.within(1, 1500) as u16))),
             4 => seed.story.deeds.push((at_ms * MS, [Deed::Leave(slot), Deed::Restart(slot)][dice.index(2)])),
+            9 | 10 => seed
+                .story
+                .deeds
+                .push((at_ms * MS, Deed::Die(dice.index(seed.plan.nodes.into()) as u8, dice.next() as u8))),
             5 => seed = seed.with([(at_ms, dice.within(20, 1500), Fault::Kill(slot))]),
             6 => seed = seed.with([(at_ms, dice.within(20, 1500), Fault::Parted(1 << slot))]),
             _ => seed = seed.with([(at_ms, dice.within(200, 20_000), Fault::Crash(slot))]),

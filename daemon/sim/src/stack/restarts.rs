@@ -122,5 +122,5 @@ caught! {
     hold_kept: prompt_stop by HoldKept in refused;
     absence_forgotten: left_cleanly by AbsenceForgotten in absent;
     known_view_doubted: left_cleanly by KnownViewDoubted in unrecorded;
-    unmanaged_forgotten: progress by UnmanagedForgotten in maintenance;
+    unmanaged_forgotten: service by UnmanagedForgotten in maintenance;
 }

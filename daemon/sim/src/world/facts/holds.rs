@@ -93,7 +93,8 @@ impl World {
         let Some((_, desired)) = self.facts.configuration.clone() else { return };
         let joined: u64 =
             self.facts.common() & self.slots(|slot| !self.nodes[usize::from(slot)].daemon.is_leaving);
-        self.facts.holds.departed &= !joined;
+        self.facts.holds.departed &=
+            !(joined & self.slots(|slot| self.nodes[usize::from(slot)].daemon.applied.view.is_some()));
         if has_holds(&desired) {
             self.observe_held_addresses(&desired);
         } else {

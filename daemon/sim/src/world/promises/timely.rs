@@ -267,8 +267,9 @@ fn awaits_fencing(world: &World, members: u64, is_ungated: bool) -> bool {
     let lacks_devices =
         story.devices.fails == 1000 || world.facts.failures.devices >= desired.cluster.stonith_max_attempts;
     // A daemon that has started anew does not know whose watchdog was armed.
-    let remembering: u64 =
-        members & world.slots(|slot| world.facts.started_ns[usize::from(slot)] < world.facts.rested_ns);
+    let remembering: u64 = members
+        & !world.starved()
+        & world.slots(|slot| world.facts.started_ns[usize::from(slot)] < world.facts.rested_ns);
     let has_watchdogs = story.desired.iter().all(|it| it.cluster.stonith_watchdog_timeout_ms != 0)
         && lost & !world.facts.watched | condemned == 0
         && world.plan.has_quorum(remembering);
