@@ -133,7 +133,10 @@ impl World {
 
     /// A second signal does not wait for the resources.
     pub(crate) fn shut_down(&mut self, slot: u8) {
-        self.daemon(slot).is_leaving ^= true;
+        let daemon = self.daemon(slot);
+        daemon.is_leaving ^= true;
+        let is_configured: bool = daemon.has_stored_configuration || daemon.applied.view.is_some();
+        self.facts.episode.unconfigured |= u64::from(!is_configured) << slot;
         self.facts.episode.leaving |= 1 << slot;
         self.tell_main(slot, supervisor::Input::Stop);
     }

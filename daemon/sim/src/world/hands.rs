@@ -194,7 +194,12 @@ impl World {
                 if self.is_present(slot, session) {
                     if act.task == Task::Probe {
                         let now_ns = self.now_ns;
-                        self.daemon(slot).probed_ns.entry(act.key.resource.clone()).or_insert(now_ns);
+                        let daemon = self.daemon(slot);
+                        let missing: &mut u8 = daemon.arrivals.entry(act.key.resource.clone()).or_default();
+                        *missing = missing.saturating_sub(1);
+                        if *missing == 0 {
+                            daemon.probed_ns.entry(act.key.resource.clone()).or_insert(now_ns);
+                        }
                     }
                     if (act.task, ended) == (Task::Promote, Ended::Well) {
                         self.upper.machines[usize::from(slot)]

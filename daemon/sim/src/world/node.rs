@@ -94,6 +94,9 @@ pub(crate) struct Daemon {
     pub(crate) restart: DaemonRestart,
     /// The last committed version that its failover thread has got.
     pub(crate) applied: Place,
+    pub(crate) has_stored_configuration: bool,
+    /// The resources that may migrate here unnoticed, each with the number of probes that it takes to know.
+    pub(crate) arrivals: BTreeMap<String, u8>,
     /// It was started by a person or a boot, and has found a finished cluster stop on its disk.
     pub(crate) has_started_into_stop: bool,
     pub(crate) inputs: VecDeque<Input>,
@@ -425,6 +428,8 @@ impl World {
             key_change: KeyChange::default(),
             restart: DaemonRestart::default(),
             applied: Place::NONE,
+            has_stored_configuration: self.upper.machines[usize::from(slot)].record.history.head().is_some(),
+            arrivals: BTreeMap::new(),
             has_started_into_stop: false,
             inputs: is_unplugged
                 .then_some(ringbeat_core::node::supervisor::Input::OwnLink { link: 0, up: false })
@@ -518,6 +523,17 @@ impl World {
         }
         self.daemon(slot).has_started_into_stop =
             !saved.running.is_active && super::promises::operations::has_finished_stop(self, slot);
+        if found != Found::Nothing {
+            let guests = self
+                .upper
+                .story
+                .desired
+                .iter()
+                .flat_map(|desired| &desired.resources)
+                .filter(|resource| resource.meta.allow_migrate == Some(true));
+            self.nodes[usize::from(slot)].daemon.arrivals =
+                guests.map(|guest| (guest.name.clone(), 2)).collect();
+        }
         let kept = self.finds_left(slot, saved);
         let disk = &self.nodes[usize::from(slot)].disk;
         let (is_next, is_changing) = (disk.is_next, disk.record.outgoing().is_some());

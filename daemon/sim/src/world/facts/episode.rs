@@ -24,6 +24,8 @@ pub(crate) struct Episode {
     pub(crate) dead: u64,
     /// The nodes that were asked to shut down.
     pub(crate) leaving: u64,
+    /// Those of them that had no configuration yet, and so nothing to probe.
+    pub(crate) unconfigured: u64,
     /// The nodes that were in a graceful restart when another daemon started, which they could not accept.
     pub(crate) interrupted: u64,
     /// See [`World::starved`].

@@ -328,8 +328,11 @@ pub(crate) fn left_running(world: &World, slot: u8) -> Option<Broken> {
     let mut running = world.upper.machines[usize::from(slot)].agents.running.keys().map(|it| &it.resource);
     let name = running.find(|name| {
         !held::is_kept(world, name, slot)
-            && !Exemption::LostStore
-                .excuses(world.upper.machines[usize::from(slot)].record.history.head().is_none())
+            && !Exemption::LostStore.excuses(world.facts.episode.unconfigured >> slot & 1 == 1)
+            && !Exemption::NoFencing.excuses(
+                world.facts.episode.impaired >> slot & 1 == 1
+                    && world.nodes[usize::from(slot)].daemon.arrivals.get(*name) == Some(&1),
+            )
             && !Exemption::FailedResource
                 .excuses(all().any(|it| world.facts.failures.block(it, &related(it, name))))
     })?;
