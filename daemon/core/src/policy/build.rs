@@ -437,8 +437,14 @@ impl<'a> Board<'a> {
             }
         }
         let hosts = &self.hosts;
-        for unit in self.units.iter_mut().filter(|unit| unit.has_gate) {
-            unit.active.sort_by_key(|host| (unit.leftovers.contains(host), hosts[*host].silent));
+        for unit in &mut self.units {
+            unit.active.sort_by_key(|host| {
+                (
+                    unit.leftovers.contains(host),
+                    unit.has_gate && hosts[*host].silent,
+                    hosts[*host].maintenance,
+                )
+            });
         }
         for top in self.top.clone() {
             self.gather_activity(top);
@@ -511,6 +517,7 @@ impl<'a> Board<'a> {
         let on_fail =
             if resists && on_fail == Some(OnFail::Demote) { Some(OnFail::Restart) } else { on_fail };
         let forgotten = self.is_forgotten(self.units[single].failure_timeout_ms, instance);
+        let is_false_primary: bool = self.is_false_primary(single, record);
         let is_held: bool = self.is_held_on(single, host);
         // Fencing stops what a failure has blocked.
         let is_fenced = self.hosts[host].fence.is_some();
@@ -525,6 +532,7 @@ impl<'a> Board<'a> {
         unit.active.push(host);
         let role = match instance.role {
             Role::Stopped | Role::Started if promotable => Role::Unpromoted,
+            Role::Promoted if is_false_primary => Role::Unpromoted,
             Role::Stopped => Role::Started,
             role => role,
         };

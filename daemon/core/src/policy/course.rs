@@ -390,7 +390,9 @@ impl Board<'_> {
                 }
                 for first in turn.firsts.iter().flatten() {
                     let unit = &self.units[*first];
-                    if matches!(unit.reason, Reason::Anchored(_)) {
+                    if self.joins_anchor(*first)
+                        || is_inner && self.is_address(*first) && self.is_held_in_vain(*then)
+                    {
                         continue;
                     }
                     // Nor does a member start under one that cannot be restarted.

@@ -10,10 +10,13 @@
 //! A migration phase holds resources by these same marks. A drill yields to later commands in `node::admin::precedence`.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use super::board::{Board, HostId, Reason, Record, Unit, UnitId};
-use super::desired::{Action, Kind, Meta, MultipleActive, Role};
+use super::board::{Board, Host, HostId, Reason, Record, Unit, UnitId};
+use super::desired::{Action, Kind, Meta, MultipleActive, NoQuorumPolicy, OnFail, Role};
 use super::status::Instance;
+use super::ties::TieGraph;
+use super::turn::Turn;
 use crate::mutation::Mutation;
 
 /// Why the cluster does not start or stop a resource.
@@ -64,12 +67,15 @@ impl<'a> Board<'a> {
 
     /// Runs before activity is added, because a leftover does not make its resource unmanaged.
     pub(super) fn find_leftovers(&mut self) {
-        if !self.has_holds() || !self.has_quorum() || self.mutation == Mutation::LeftoverHeld {
+        if !self.has_holds() || self.mutation == Mutation::LeftoverHeld {
             return;
         }
+        let colocations: TieGraph = self.colocations();
+        let served: BTreeSet<IpAddr> = self.served_addresses();
         for single in 0..self.units.len() {
+            self.find_unheld(single);
             let mut instances: Vec<Record<'a>> = self.gated_instances(single);
-            if !instances.iter().any(|record| self.is_held_on(single, record.host)) {
+            if !self.has_quorum() || !instances.iter().any(|record| self.is_held_on(single, record.host)) {
                 continue;
             }
             // The first one stays.
@@ -82,28 +88,94 @@ impl<'a> Board<'a> {
                 )
             });
             for (rank, record) in instances.into_iter().enumerate() {
-                if rank > 0 || self.is_served_under_other_name(record) {
-                    self.add_leftover(single, record.host);
+                let is_renamed: bool = self.hosts[record.host].silent
+                    && record.instance.addresses.iter().any(|address| served.contains(address));
+                if rank > 0 || is_renamed {
+                    self.add_leftover(single, record.host, &colocations);
                 }
             }
         }
     }
 
-    fn is_served_under_other_name(&self, own: Record<'_>) -> bool {
-        let serves_it = |other: &Record<'_>| {
-            let is_serving: bool =
-                self.is_here(other.host) && !self.hosts[other.host].silent && !is_stopping(other.instance);
-            // Two links may have the same link-local address.
-            let is_same: bool = own.instance.addresses.iter().any(|address| {
-                other.instance.addresses.contains(address)
-                    && !matches!(address, std::net::IpAddr::V6(v6) if v6.is_unicast_link_local())
-            });
-            is_serving && is_same
-        };
-        self.hosts[own.host].silent && self.records.iter().flatten().any(serves_it)
+    /// A resource that also runs on a node in maintenance is left alone, because either instance may be the one that serves.
+    /// That ends for an instance on another node which has failed, or which may not stay there.
+    fn find_unheld(&mut self, single: UnitId) {
+        if self.units[single].hold.is_some() || self.units[single].copy.is_some() {
+            return;
+        }
+        let mut instances: Vec<Record<'a>> = self.records_of(single);
+        instances.retain(|record| self.counts(single, *record));
+        let is_migrating: bool = instances
+            .iter()
+            .any(|record| matches!(record.instance.in_flight, Some(Action::MigrateTo | Action::MigrateFrom)));
+        if is_migrating || !instances.iter().any(|record| self.hosts[record.host].maintenance) {
+            return;
+        }
+        let lacks_quorum: bool =
+            !self.has_quorum() && self.desired.cluster.no_quorum_policy != NoQuorumPolicy::Freeze;
+        for Record { host, instance } in instances {
+            let node: &Host<'_> = &self.hosts[host];
+            let on_fail: Option<OnFail> =
+                self.units[single].resource.and_then(|resource| self.on_fail(resource, instance));
+            let is_free: bool = self.is_here(host)
+                && !node.maintenance
+                && !self.is_waiting(single, host)
+                && on_fail != Some(OnFail::Block);
+            // The rule for gated instances picks one by itself.
+            let is_decided: bool = self.has_quorum() && self.gated_instances(single).len() > 1;
+            let has_failed: bool = is_free
+                && on_fail.is_some()
+                && instance.migration.is_none()
+                && !self.has_running_dependent(single);
+            let must_go: bool = has_failed || lacks_quorum || node.leaving || node.standby.is_some();
+            if is_free && must_go && !is_decided {
+                self.units[single].leftovers.insert(host);
+            }
+        }
     }
 
-    fn add_leftover(&mut self, single: UnitId, host: HostId) {
+    /// Whether a held resource is only on record for nodes that are lost. It then keeps no floating IP from another node.
+    pub(super) fn is_held_in_vain(&self, single: UnitId) -> bool {
+        let unit: &Unit = &self.units[single];
+        unit.hold.is_some()
+            && unit.active.iter().all(|host| !self.is_here(*host) && !self.hosts[*host].excused)
+    }
+
+    /// Whether a held instance counts as promoted only because its probe has failed. That must not demote the one that serves.
+    pub(super) fn is_false_primary(&self, single: UnitId, record: Record<'_>) -> bool {
+        let is_in_doubt: bool = record.instance.role == Role::Promoted
+            && record.instance.failed.is_some()
+            && self.is_held_on(single, record.host);
+        let serves = |other: &Record<'_>| {
+            self.is_here(other.host)
+                && other.instance.role == Role::Promoted
+                && other.instance.failed.is_none()
+        };
+        is_in_doubt
+            && self.copies(single).is_some_and(|(_, copies)| {
+                self.records_of(single).into_iter().filter(serves).count() >= copies.promoted as usize
+            })
+    }
+
+    fn has_running_dependent(&self, single: UnitId) -> bool {
+        let turns: Vec<Turn> = self.turns();
+        let mut dependents = turns
+            .iter()
+            .filter(|turn| turn.firsts.iter().any(|set| set.contains(&single)))
+            .flat_map(|turn| &turn.thens);
+        dependents.any(|then| self.records_of(*then).into_iter().any(|record| self.counts(*then, record)))
+    }
+
+    /// Without link-local ones, which two links may share.
+    fn served_addresses(&self) -> BTreeSet<IpAddr> {
+        let serving = self.records.iter().flatten().filter(|record| {
+            self.is_here(record.host) && !self.hosts[record.host].silent && !is_stopping(record.instance)
+        });
+        let addresses = serving.flat_map(|record| record.instance.addresses.iter().copied());
+        addresses.filter(|address| !matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local())).collect()
+    }
+
+    fn add_leftover(&mut self, single: UnitId, host: HostId, colocations: &TieGraph) {
         let mut leaving: Vec<UnitId> = vec![single];
         if self.hosts[host].silent && self.units[single].hold.is_none() {
             // A group that has begun to fail over must not end up on two nodes.
@@ -111,7 +183,7 @@ impl<'a> Board<'a> {
                 self.units[*other].hold.is_none()
                     && matches!(self.gated_instances(*other)[..], [only] if only.host == host)
             };
-            leaving.extend(self.colocated_with(single).into_iter().filter(can_follow));
+            leaving.extend(colocations.closure([single]).into_iter().filter(can_follow));
         }
         for single in leaving {
             let failure = self.record(single, host).and_then(|instance| instance.failed);
@@ -122,8 +194,8 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// A single, and all that have to run on the same node. Of a clone only the promoted instance is bound to one node.
-    fn colocated_with(&self, single: UnitId) -> BTreeSet<UnitId> {
+    /// The singles that have to run on the same node. Of a clone only the promoted instance is bound to one node.
+    fn colocations(&self) -> TieGraph {
         let bound = |unit: UnitId, role: Option<Role>| -> Vec<UnitId> {
             let mut singles: Vec<UnitId> = self.singles(unit);
             singles.retain(|single| {
@@ -135,7 +207,7 @@ impl<'a> Board<'a> {
         let mandatory = self.bonds.iter().filter(|bond| bond.score.is_always() && bond.attribute.is_none());
         let ties = mandatory
             .map(|bond| [bound(bond.follower, bond.role), bound(bond.leader, bond.leader_role)].concat());
-        super::ties::closure(BTreeSet::from([single]), &ties.collect::<Vec<Vec<UnitId>>>())
+        TieGraph::new(ties.collect())
     }
 
     /// Runs after activity is added.
@@ -143,12 +215,13 @@ impl<'a> Board<'a> {
         if !self.has_holds() || self.mutation == Mutation::AddressNotRestored {
             return;
         }
+        let colocations: TieGraph = self.colocations();
         let mut seen: BTreeSet<UnitId> = BTreeSet::new();
         for single in 0..self.units.len() {
             if !self.units[single].has_gate || !self.units[single].managed || seen.contains(&single) {
                 continue;
             }
-            let colocated: BTreeSet<UnitId> = self.colocated_with(single);
+            let colocated: BTreeSet<UnitId> = colocations.closure([single]);
             seen.extend(&colocated);
             let mut anchors = colocated.iter().filter_map(|other| Some((*other, self.held_host(*other)?)));
             let Some((anchor, host)) = anchors.next() else { continue };
@@ -171,20 +244,28 @@ impl<'a> Board<'a> {
         (stays && self.is_held_on(single, host)).then_some(host)
     }
 
-    /// Places a single by its anchor. Returns false if the usual rules decide.
+    /// Whether a floating IP is about to join its anchor.
+    pub(super) fn joins_anchor(&self, single: UnitId) -> bool {
+        let unit: &Unit = &self.units[single];
+        self.is_address(single) && unit.anchor.is_some_and(|(_, host)| unit.host == Some(host))
+    }
+
+    pub(super) fn is_address(&self, single: UnitId) -> bool {
+        self.units[single].resource.is_some_and(|number| self.resources[number].kind == Some(Kind::Address))
+    }
+
+    /// Places a single by an anchor on a node in maintenance. Returns false if the usual rules decide.
     pub(super) fn place_by_anchor(&mut self, single: UnitId) -> bool {
         let unit: &Unit = &self.units[single];
-        let Some((anchor, host)) = unit.anchor else { return false };
+        let Some((anchor, host)) = unit.anchor.filter(|(_, host)| self.hosts[*host].maintenance) else {
+            return false;
+        };
         let is_away: bool = !self.is_here(host) || self.hosts[host].leaving;
-        let is_address: bool =
-            unit.resource.is_some_and(|number| self.resources[number].kind == Some(Kind::Address));
         let is_allowed: bool =
             unit.scores[host].is_some_and(|score| !score.is_never()) && !self.hosts[host].outdated;
-        // A standby takes effect when the node's maintenance ends.
-        let is_wanted: bool = self.hosts[host].maintenance || self.hosts[host].standby.is_none();
-        if is_away && self.hosts[host].maintenance && unit.active.is_empty() {
+        if is_away && unit.active.is_empty() {
             self.finish(single, None, Reason::Anchored(anchor), true);
-        } else if !is_away && is_address && is_allowed && is_wanted {
+        } else if !is_away && self.is_address(single) && is_allowed {
             self.finish(single, Some(host), Reason::Anchored(anchor), true);
         } else {
             return false;

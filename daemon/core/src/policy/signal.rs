@@ -254,6 +254,11 @@ impl NodeStatus {
         self.attributes.iter().filter_map(|(name, value)| NodeSignal::decode(name, &value.to_string()))
     }
 
+    /// Whether a `claim_check` fails there. A standby tests no further address of a provider after an error.
+    pub fn has_claim_error(&self) -> bool {
+        self.signals().any(|signal| matches!(signal, NodeSignal::ClaimError { .. }))
+    }
+
     /// None if the node has no `gateways`, or no steady result.
     pub fn reaches_gateway(&self) -> Option<bool> {
         self.signal(&SignalKind::Gateways.name())

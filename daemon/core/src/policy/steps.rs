@@ -198,7 +198,9 @@ impl<'b, 'a> Drawing<'b, 'a> {
         let (found, course) = (&board.units[unit], &self.courses[unit]);
         if !found.managed || course.held.is_some() {
             for host in found.leftovers.iter().filter(|host| board.hosts[**host].fence.is_none()) {
-                let stop: StepId = self.act(unit, *host, Task::Stop, "it serves on another node".to_string());
+                let stop: StepId =
+                    self.act(unit, *host, Task::Stop, "it also runs on another node".to_string());
+                self.deeds[unit].stops.push(stop);
                 self.deeds[unit].leaves.push((*host, stop));
             }
             return self.add_watch(unit, None);

@@ -23,6 +23,8 @@ fn each_signal_is_the_attribute_of_release_0_4_0() {
             "no route",
         ),
         (NodeSignal::LateMaster { resource: resource() }, "#late-master-web-ip", "1"),
+        (NodeSignal::ClusterStopped, "#cluster-stopped", "1"),
+        (NodeSignal::RestartingPeers { slots: 5 }, "#restarting-peers", "5"),
         (NodeSignal::DrillScripts(DrillScripts::Running), "#drill-scripts", "running"),
         (NodeSignal::DrillScripts(DrillScripts::Failed), "#drill-scripts", "failed"),
         (operation(OperationPhase::Stopping), "#operation-17-0-6", "1"),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::{Colocation, Desired, Group, Location, Node};
+use ringbeat_core::policy::desired::{Colocation, Desired, Group, Location, Node, Role};
 
 use super::scenes::{FENCED, caught, holds};
 use super::{Seed, gateways, outages};
@@ -33,7 +33,15 @@ fn cluster(number: u64, dice: &mut SplitMix) -> Seed {
     let mut seed: Seed = outages::seed(number).edit(0, |desired| {
         desired.resources.retain(|resource| resource.name != "ip");
         desired.resources.extend(address.resources.clone());
-        if shape < 4 {
+        if let Some(clone) = desired.clones.first().filter(|clone| clone.promotable && shape >= 3) {
+            desired.colocations.push(Colocation {
+                name: "with-primary".to_owned(),
+                resource: Some("ip".to_owned()),
+                with: Some(clone.of.clone()),
+                with_role: Some(Role::Promoted),
+                ..Colocation::default()
+            });
+        } else if shape < 4 {
             if desired.groups.is_empty() {
                 desired.groups.push(Group {
                     name: "both".to_owned(),

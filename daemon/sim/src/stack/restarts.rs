@@ -99,6 +99,19 @@ fn maintenance(number: u64) -> Seed {
     seed
 }
 
+/// A node boots during the graceful restart of the holder, whose kernel cannot accept it.
+fn interrupted(number: u64) -> Seed {
+    let mut seed = Seed::quiet(number, 3 + (number % 3) as u8, FENCED);
+    let boot_ms: u64 = seed.dice.within(900, 1300);
+    seed.story.deeds.push((2000 * MS, Deed::Restart(0)));
+    seed.with([(1000, boot_ms, Fault::Crash(1 + (number % 2) as u8))])
+}
+
+#[test]
+fn a_restarting_node_is_not_fenced() {
+    holds(200, interrupted);
+}
+
 #[test]
 fn a_graceful_restart_causes_no_action() {
     holds(200, graceful);
@@ -119,6 +132,7 @@ fn an_address_outlasts_its_daemon_in_maintenance() {
 caught! {
     scores_forgotten: undisturbed by ScoresForgotten in graceful;
     checks_forgotten: undisturbed by ChecksForgotten in graceful;
+    restarting_fenced: needless_fencing by RestartingFenced in interrupted;
     hold_kept: prompt_stop by HoldKept in refused;
     absence_forgotten: left_cleanly by AbsenceForgotten in absent;
     known_view_doubted: left_cleanly by KnownViewDoubted in unrecorded;

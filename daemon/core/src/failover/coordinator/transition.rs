@@ -21,7 +21,7 @@ use super::interface::{CoordinatorOutput, Outbox, Timer};
 use super::limits::limit_plan;
 use super::load::Load;
 use super::meta::{Meta, meta_of_plan, meta_of_step};
-use super::migration::{awaits_lost_source, is_source, is_target, possible_arrivals, settled_arrivals};
+use super::migration::{awaits_lost_source, is_source, is_target, possible_arrivals};
 use super::recheck::next_change_s;
 use super::takeover::Takeovers;
 use crate::failover::catalogue::Catalogue;
@@ -40,8 +40,6 @@ mod preferences;
 
 /// Orders in one message.
 const ORDERS_MAX: usize = 256;
-/// Probes for live migrations that an idle coordinator dispatches at once.
-const ARRIVAL_PROBES_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
@@ -381,19 +379,10 @@ impl Desk {
             status.instances.iter().filter(|it| it.unverified).map(|it| it.resource.clone()).collect();
         let has_strays = source.book.nodes.values().any(|node| node.has_strays(catalogue));
         let transition = Transition { plan, items, metas, has_strays, unverified };
-        if transition.plan.is_idle() {
-            // Until these probes, the loss of their node would need a fencing.
-            let probes: Vec<Order> = settled_arrivals(source, catalogue)
-                .into_iter()
-                .filter_map(|arrival| {
-                    orders::extra_probe(&transition, source, arrival, Task::Start, catalogue)
-                })
-                .take(ARRIVAL_PROBES_MAX)
-                .collect();
-            if !probes.is_empty() {
-                self.sent.extend(probes.clone());
-                outbox.order(probes, false);
-            }
+        let probes: Vec<Order> = orders::arrival_probes(&transition, source, catalogue);
+        if !probes.is_empty() {
+            self.sent.extend(probes.clone());
+            outbox.order(probes, false);
         }
         self.transition = Some(transition);
     }

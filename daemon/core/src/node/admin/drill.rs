@@ -73,7 +73,11 @@ pub fn plan_drill(
     operation.running = operation.homes.keys().filter(|it| holding[*it] == node).cloned().collect();
     for name in operation.homes.keys() {
         let target = status.nodes.iter().find(|target| target.name == holding[name]);
-        if target.is_some_and(|target| target.signal(&SignalKind::ClaimError.about(name)).is_some()) {
+        let has_claim: bool = desired
+            .resources
+            .iter()
+            .any(|resource| resource.name == *name && desired.whole(resource).claim().is_some());
+        if has_claim && target.is_some_and(|target| target.has_claim_error()) {
             return refuse(name, &format!("{} cannot reach its provider", holding[name]));
         }
     }

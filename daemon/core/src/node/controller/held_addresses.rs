@@ -27,15 +27,21 @@ impl Controller {
         }
         self.address_checks.next_ns = None;
         let member: Member<'_> = self.machine.member();
+        // The hold of a group's member also keeps the address before it from being restarted.
+        let is_held = |name: &String| {
+            let groups = self.desired.iter().flat_map(|desired| &desired.groups);
+            let later = groups.flat_map(|group| group.members.iter().skip_while(|other| *other != name));
+            later.chain([name]).any(|other| member.hold(other).is_some())
+        };
         let lost: Vec<(Key, AddressAction)> = member
             .lost_addresses()
+            .filter(|(key, _)| is_held(&key.resource))
             .filter_map(|(key, resource)| {
                 let (address, interface) = place_of(resource).ok()?;
                 Some((key.clone(), AddressAction::Look { address, interface }))
             })
             .collect();
-        // The hold of a group's member also keeps the address before it from being restarted.
-        if lost.is_empty() || member.running().all(|key| member.hold(&key.resource).is_none()) {
+        if lost.is_empty() {
             return;
         }
         self.address_checks.next_ns = Some(self.now_ns + CHECK_INTERVAL_NS);

@@ -9,6 +9,7 @@ use super::timely::servers;
 use crate::exemptions::Exemption;
 use crate::world::World;
 use crate::world::facts::holds::{has_holds, is_marked};
+use crate::world::facts::related;
 use crate::world::machine::Gate;
 
 /// The configurations by which a node may act.
@@ -72,9 +73,23 @@ pub(crate) fn present_on(world: &World, resource: &Resource) -> u64 {
 fn held_instances(world: &World, desired: &Desired, resource: &Resource, members: u64) -> u64 {
     let is_leased: bool =
         desired.fence(resource.kind, resource.meta.fence, world.plan.two_node) == Fence::Lease;
-    let held: u64 = world.held_nodes(desired, resource) & world.started_on(&resource.name);
+    let mut held: u64 = world.held_nodes(desired, resource) & world.started_on(&resource.name);
+    if let Some(clone) = desired.clones.iter().find(|clone| clone.of == resource.name) {
+        // Only a promoted instance keeps the others from serving.
+        let may_be_promoted = |slot: u8| {
+            world.upper.machines[usize::from(slot)]
+                .agents
+                .running
+                .get(&Key::of(&resource.name))
+                .is_none_or(|process| process.role == Role::Promoted)
+                || world.facts.failures.ban(desired, &BTreeSet::from([&*resource.name]), slot)
+                || members >> slot & 1 == 0
+        };
+        held &= world.slots(|slot| clone.promotable && may_be_promoted(slot));
+    }
+
     if is_marked(desired, resource) && !is_leased {
-        held
+        held | world.facts.holds.hosts.get(&resource.name).map_or(0, |hosts| hosts & !members)
     } else if resource.address().is_some() {
         held & members & (present_on(world, resource) | world.keeper_of(&resource.name))
     } else if is_leased {
@@ -96,19 +111,7 @@ pub(crate) fn due_nodes(
         return eligible;
     }
     let key: Key = Key::of(&resource.name);
-    let mut own: u64 = held_instances(world, desired, resource, members);
-    if let Some(clone) = desired.clones.iter().find(|clone| clone.of == resource.name) {
-        // Only a promoted instance keeps the others from serving.
-        let may_be_promoted = |slot: u8| {
-            world.upper.machines[usize::from(slot)]
-                .agents
-                .running
-                .get(&key)
-                .is_none_or(|process| process.role == Role::Promoted)
-                || members >> slot & 1 == 0
-        };
-        own &= world.slots(|slot| clone.promotable && may_be_promoted(slot));
-    }
+    let own: u64 = held_instances(world, desired, resource, members);
     if own != 0 || is_marked(desired, resource) {
         // Neither the gate nor the end of a daemon may keep it from serving.
         let intact: u64 = match resource.address() {
@@ -139,7 +142,9 @@ pub(crate) fn due_nodes(
             due = nodes;
         }
         let is_tied: bool = !is_itself || colocated(desired, &needed.name).len() > 1;
-        if Exemption::UnmanagedMember.excuses(is_tied && nodes & members == 0 && !is_serving) {
+        let banned: u64 =
+            world.slots(|slot| world.facts.failures.ban(desired, &related(desired, &needed.name), slot));
+        if Exemption::UnmanagedMember.excuses(is_tied && nodes & members & !banned == 0 && !is_serving) {
             return 0;
         }
     }

@@ -1,8 +1,12 @@
 //! Builds the orders of a transition.
 
-use super::{Progress, Transition};
+use std::collections::BTreeSet;
+
+use super::{ORDERS_MAX, Progress, Transition};
 use crate::failover::catalogue::Catalogue;
+use crate::failover::coordinator::load::Load;
 use crate::failover::coordinator::meta::{Meta, meta_of_step};
+use crate::failover::coordinator::migration::settled_arrivals;
 use crate::failover::message::{Key, Order};
 use crate::failover::status::StatusSource;
 use crate::policy::plan::{Step, Task};
@@ -54,4 +58,31 @@ pub(super) fn extra_probe(
     };
     let meta = meta_of_step(catalogue, &transition.plan, &transition.metas, &step);
     Some(Order { meta, is_final_probe: true, ..plain_order(&step, slot, Some(key), catalogue) })
+}
+
+/// Probes for the possible arrivals of resources that are at rest. Until then, the loss of their node may need a fencing.
+pub(super) fn arrival_probes(
+    transition: &Transition,
+    source: StatusSource<'_>,
+    catalogue: &Catalogue,
+) -> Vec<Order> {
+    let busy: BTreeSet<&String> =
+        transition.plan.steps.iter().filter_map(|step| step.resource.as_ref()).collect();
+    // A member that is to be fenced is not probed, and may be a source.
+    let is_fencing: bool = transition.plan.steps.iter().any(|step| step.task == Task::Fence);
+    let mut load = Load::of(source, &[], catalogue);
+    let mut probes: Vec<Order> = Vec::new();
+    for (slot, key) in settled_arrivals(source, catalogue) {
+        let is_due: bool = !is_fencing
+            && !busy.contains(&key.resource)
+            && !load.is_full(slot, false)
+            && probes.len() < ORDERS_MAX;
+        if is_due
+            && let Some(probe) = extra_probe(transition, source, (slot, key), Task::Start, catalogue)
+            && load.takes(&probe)
+        {
+            probes.push(probe);
+        }
+    }
+    probes
 }

@@ -239,7 +239,8 @@ impl ProviderQueue {
                     && (attempts.is_unanswered || !member.has_failed_start_on(slot, key))
             })
         };
-        if rounds == 0 {
+        // No plan would move a held address, and its failure would take effect when the hold ends.
+        if rounds == 0 || member.hold(&key.resource).is_some() {
             return false;
         }
         let is_any_better: bool = rounds >= SHARED_FAILURE_FACTOR || mutation == Mutation::SharedFailureMoves;
