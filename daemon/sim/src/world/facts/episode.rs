@@ -32,7 +32,7 @@ pub(crate) struct Episode {
     pub(crate) starved: u64,
     /// The nodes that have run something without a gate.
     pub(crate) ungated: u64,
-    /// A machine has stalled, so its timeouts are longer for a while.
+    /// A machine has stalled, so its timeouts are longer for a while; or a daemon has, and delays the next view.
     pub(crate) has_stall: bool,
     pub(crate) changes: ChangeScope,
     /// The configurations that have been replaced. A node that is cut off may still act on one.
@@ -89,7 +89,7 @@ impl World {
         // Partitions that all may act fence each other.
         facts.episode.impaired |= if is_duel || !has_quorum { all } else { all & !common };
         facts.episode.dead |= all & !facts.network.running & !leaving;
-        facts.episode.has_stall |= self.frozen != 0;
+        facts.episode.has_stall |= self.frozen | self.paused != 0;
         facts.episode.cut |= cut;
         facts.episode.leaving |= leaving;
         facts.episode.starved |= starved;
