@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::board::{Board, Host, HostId, Reason, Record, Unit, UnitId};
+use super::board::{Board, Cause, Host, HostId, Reason, Record, Unit, UnitId};
 use super::desired::{Action, Kind, Meta, MultipleActive, NoQuorumPolicy, OnFail, Role};
 use super::status::Instance;
 use super::ties::TieGraph;
@@ -240,7 +240,10 @@ impl<'a> Board<'a> {
     /// The host of a single's only instance, if a hold protects that.
     fn held_host(&self, single: UnitId) -> Option<HostId> {
         let [host] = self.units[single].active[..] else { return None };
-        let stays: bool = self.hosts[host].fence.is_none() && !is_stopping(self.record(single, host)?);
+        let instance: &Instance = self.record(single, host)?;
+        let has_started: bool = instance.in_flight != Some(Action::Start)
+            && instance.failed.is_none_or(|failed| failed.action != Action::Start);
+        let stays: bool = has_started && self.hosts[host].fence.is_none() && !is_stopping(instance);
         (stays && self.is_held_on(single, host)).then_some(host)
     }
 
@@ -261,8 +264,11 @@ impl<'a> Board<'a> {
             return false;
         };
         let is_away: bool = !self.is_here(host) || self.hosts[host].leaving;
-        let is_allowed: bool =
-            unit.scores[host].is_some_and(|score| !score.is_never()) && !self.hosts[host].outdated;
+        // To its dependents, every node in maintenance counts as banned.
+        let mut own_scores = unit.ledger.iter().filter(|entry| !matches!(entry.cause, Cause::Leads(_)));
+        let is_banned: bool =
+            own_scores.any(|entry| entry.score.is_never() && entry.host.is_none_or(|banned| banned == host));
+        let is_allowed: bool = unit.scores[host].is_some() && !is_banned && !self.hosts[host].outdated;
         if is_away && unit.active.is_empty() {
             self.finish(single, None, Reason::Anchored(anchor), true);
         } else if !is_away && self.is_address(single) && is_allowed {

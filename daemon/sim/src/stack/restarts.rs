@@ -99,12 +99,15 @@ fn maintenance(number: u64) -> Seed {
     seed
 }
 
-/// A node boots during the graceful restart of the holder, whose kernel cannot accept it.
+/// Another daemon starts during the graceful restart of the holder, whose kernel cannot accept it.
 fn interrupted(number: u64) -> Seed {
-    let mut seed = Seed::quiet(number, 3 + (number % 3) as u8, FENCED);
-    let boot_ms: u64 = seed.dice.within(900, 1300);
-    seed.story.deeds.push((2000 * MS, Deed::Restart(0)));
-    seed.with([(1000, boot_ms, Fault::Crash(1 + (number % 2) as u8))])
+    let home = "[[location]]\nname = 'home'\nresource = 'r0'\nnode = 'n2'\nscore = 100\n";
+    let mut seed = Seed::quiet(number, 3 + (number % 3) as u8, &format!("{FENCED}{home}"));
+    let fault: Fault =
+        [Fault::Crash, Fault::Kill, Fault::Leave][seed.dice.index(3)](seed.dice.index(2) as u8);
+    let outage = (seed.dice.within(1900, 2200), seed.dice.within(1, 200), fault);
+    seed.story.deeds.push((2000 * MS, Deed::Restart(2)));
+    seed.with([outage])
 }
 
 #[test]
