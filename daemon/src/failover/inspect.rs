@@ -8,6 +8,7 @@ mod files;
 mod history;
 mod node_check;
 mod obstacles;
+mod start_test;
 mod state_disk;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use ringbeat_adapters::node::{FailoverNode, NodeInput};
 use ringbeat_adapters::{legacy, members};
+use ringbeat_admin::readiness::StartTest;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
 use ringbeat_core::failover::inspection::{Finding, MemberQuery, MemberRequest, Question};
 use ringbeat_core::policy::desired::Desired;
@@ -35,6 +37,7 @@ pub(super) struct Inspector {
     /// For threads that look at files.
     door: FailoverDoor,
     obstacles: obstacles::ObstacleWatch,
+    start_tests: start_test::StartTests,
     observer: EngineObserver,
 }
 
@@ -45,6 +48,7 @@ impl Inspector {
             host,
             door,
             obstacles: obstacles::ObstacleWatch::default(),
+            start_tests: start_test::StartTests::default(),
             observer: EngineObserver::default(),
         }
     }
@@ -109,7 +113,11 @@ impl Inspector {
         }
     }
 
-    pub(super) fn validate(&self, question: Question, text: &str, node: &mut FailoverNode) {
+    pub(super) fn validate(&mut self, question: Question, text: &str, node: &mut FailoverNode) {
+        if let Some(test) = StartTest::decode(text) {
+            let findings: Vec<Finding> = self.start_tests.answer(test, &self.host, node.controller());
+            return node.handle(NodeInput::Answer { question, findings }, boot_ns());
+        }
         let wanted: Desired = match read(text) {
             Ok(wanted) => wanted,
             Err(finding) => {

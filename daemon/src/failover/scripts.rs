@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ringbeat_core::node::controller::{CheckResult, ClaimResult, ClaimRun};
@@ -135,12 +136,7 @@ async fn claim(run: ClaimRun, mut cancelled: watch::Receiver<()>, door: Failover
     {
         ClaimResult::Expired
     } else {
-        let environment = vec![
-            ("RINGBEAT_ADDRESS".to_owned(), run.address.to_string()),
-            ("RINGBEAT_NODE".to_owned(), run.node),
-        ];
-        let script = Script { environment, ..script_of(&run.command, None, None, run.timeout_ms) };
-        script
+        provider_script(&run.command, run.address, run.node, run.timeout_ms)
             .status(async { _ = cancelled.changed().await })
             .await
             .map_or_else(ClaimResult::Failed, ClaimResult::Exited)
@@ -167,6 +163,13 @@ async fn check(track: &Track) -> Result<(), String> {
         return carrier::fault(interface).map_or(Ok(()), |fault| Err(format!("{interface}: {fault}")));
     }
     script_of(&track.command, track.user.clone(), track.group.clone(), track.timeout_ms()).run().await
+}
+
+/// A run of `claim` or `claim_check`.
+pub(super) fn provider_script(command: &[String], address: IpAddr, node: String, timeout_ms: u64) -> Script {
+    let environment: Vec<(String, String)> =
+        vec![("RINGBEAT_ADDRESS".to_owned(), address.to_string()), ("RINGBEAT_NODE".to_owned(), node)];
+    Script { environment, ..script_of(command, None, None, timeout_ms) }
 }
 
 fn script_of(command: &[String], user: Option<String>, group: Option<String>, timeout_ms: u64) -> Script {

@@ -18,6 +18,7 @@ use crate::{
 pub(super) const TESTS: &[Test] = &[
     Test { name: "drills/moves", needs: ALL, timeout: LONG, run: moves },
     Test { name: "drills/fencing", needs: ALL, timeout: LONG, run: fencing },
+    Test { name: "drills/unready_node", needs: ALL, timeout: LONG, run: unready_node },
 ];
 
 /// A sticky group on n2, whose service exits where the file /run/broken exists.
@@ -115,6 +116,50 @@ fn moves(ctx: &mut Ctx) -> Result<()> {
     doctor_says(&lab, "failed: the move of web to n3")?;
     run(&lab, "n1", "ringbeat property set batch_limit=9")?;
     doctor_says(&lab, "the configuration has changed since")?;
+    lab.down()
+}
+
+/// Each fault is younger than the last periodic check.
+fn unready_node(ctx: &mut Ctx) -> Result<()> {
+    let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    let (fence, n1, claims) = (Fence::new(&lab)?, lab.node("n1")?, lab.dir().join("claims"));
+    all_up(&lab)?;
+    let text = format!(
+        "location = [{{ name = 'home', resource = 'ip', node = 'n2', score = 10 }}]
+        fence_device = [{{ name = 'pdu', agent = {:?} }}]
+        [[resource]]
+        name = 'ip'
+        kind = 'address'
+        [resource.parameters]
+        address = '{ADDRESS}/24'
+        claim = ['/bin/sh', '-c', 'echo $RINGBEAT_NODE >>{claims:?}']
+        claim_check = ['/bin/sh', '-c', '[ ! -e /run/api ] || . /run/api; tail -1 {claims:?} | grep $RINGBEAT_NODE']",
+        fence.agent()
+    );
+    apply(&n1, &text)?;
+    let claimed = || std::fs::read_to_string(&claims).unwrap_or_default().replace('\n', " ");
+    wait("n2 has claimed the address", || Ok(claimed() == "n2 "))?;
+    let drill = |options: &str, words: &str| {
+        ctx.step(&expect(&lab, "n1", &format!("ringbeat cluster drill --yes {options}"), 5, words)?);
+        anyhow::Ok(())
+    };
+
+    run(&lab, "n2", "echo exit 2 >/run/api")?;
+    drill("--to n3", "n2 is not ready for it: `claim_check` fails")?;
+    run(&lab, "n2", "rm /run/api")?;
+    run(&lab, "n3", "echo sleep 3 >/run/api")?;
+    drill("--to n3 --timeout 300ms", "n3 is not ready for it: its readiness checks have not finished")?;
+    for node in ["n1", "n3"] {
+        run(&lab, node, "echo exit 2 >/run/api")?;
+    }
+    // The forecast refuses it first if the periodic checks have noticed.
+    expect(&lab, "n1", "! ringbeat cluster drill --yes --fence n2", 0, "`claim_check` fails")?;
+    ensure!(claimed() == "n2 " && !fence.wants("n2"), "the address has moved: {}", claimed());
+
+    run(&lab, "n1", "rm /run/api")?;
+    drill("", "n3 is not ready for it: `claim_check` fails")?;
+    ensure!(claimed() == "n2 n1 n2 ", "the step to n1 alone should have run: {}", claimed());
+    drop(fence);
     lab.down()
 }
 

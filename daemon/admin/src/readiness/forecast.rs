@@ -104,7 +104,7 @@ impl<'a> Forecaster<'a> {
     }
 
     /// A check that only lowers a node's score does not keep a resource off the best node that is left.
-    fn failing_check(&self, name: &str, node: &str, lost: &str) -> Option<String> {
+    pub fn failing_check(&self, name: &str, node: &str, lost: &str) -> Option<String> {
         let fails = |node: &str, check: &str| {
             let node = self.settled.nodes.iter().find(|it| it.name == node);
             node.and_then(|it| it.attributes.get(check)).is_some_and(|it| it.to_string() == "0")

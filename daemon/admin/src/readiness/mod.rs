@@ -9,6 +9,7 @@ mod fencing;
 mod forecast;
 mod rehearsal;
 mod shadow;
+mod start_test;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ pub use self::drills::{DrillRecord, configuration_digest};
 pub use self::fencing::{FenceMethod, fence_method};
 pub use self::forecast::Forecaster;
 pub use self::shadow::{ShadowCluster, awaits_checks};
+pub use self::start_test::StartTest;
 
 /// What a takeover would meet, and the planner does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

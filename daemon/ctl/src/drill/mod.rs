@@ -1,10 +1,11 @@
 //! `ringbeat cluster drill`: plans the steps, asks, and reports. The coordinator carries out each step, and restores the placement.
 
 mod outage;
+mod readiness;
 mod step;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use ringbeat_admin::error::EditError;
@@ -13,6 +14,7 @@ use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_admin::span::Span;
 use ringbeat_admin::states::FailoverPhase;
+use ringbeat_control::{ClientError, code};
 use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, OperationKind, StoredOperation};
@@ -68,10 +70,18 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &DrillOptions) -> Result<Exit, 
         return Err(refusal("the cluster has no quorum", "see `ringbeat mon`"));
     }
     let mut report = DrillReport { steps: plan(&cluster, desired, status, options)?, displaced: Vec::new() };
+    match readiness::skip_unready(&cluster, &mut report.steps, options.timeout.0, &AtomicBool::new(false)) {
+        Err(Failure::Client(ClientError::Refused(reply))) if options.check && reply.code == code::DENIED => {
+            cluster.output.narrate(|_| {
+                "The readiness of the nodes was not checked, because that needs root.\n".to_owned()
+            });
+        }
+        checked => checked?,
+    }
     let is_possible = report.steps.iter().any(|it| it.result == StepResult::Planned);
     if options.check || !is_possible {
         cluster.output.value(&report, |it, _| it.preview() + "Nothing was changed.\n")?;
-        return Ok(if is_possible { Exit::Fine } else { Exit::NotAsWanted });
+        return Ok(if is_possible && report.is_ready() { Exit::Fine } else { Exit::NotAsWanted });
     }
     cluster.output.confirm(&report.preview(), options.yes)?;
     let is_interrupted = catch_interrupts()?;
@@ -80,6 +90,9 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &DrillOptions) -> Result<Exit, 
         cluster.output.narrate(|_| one_line(&step.name()) + "\n");
         if let Err(failure) = step.run(cluster, desired, options.timeout.0, &is_interrupted) {
             (step.result, step.reason) = (StepResult::Failed, Some(failure.message()));
+        }
+        if step.is_unready && !is_interrupted.load(Ordering::Relaxed) {
+            continue;
         }
         let status = cluster.view().ok().and_then(|view| view.status);
         let after = status.map(|status| holders(desired, &status)).unwrap_or_default();
@@ -100,7 +113,7 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &DrillOptions) -> Result<Exit, 
     let is_done = |it: &DrillStep| {
         it.result == StepResult::Passed || it.result == StepResult::Skipped && it.resource.is_some()
     };
-    Ok(if report.steps.iter().all(is_done) && report.displaced.is_empty() {
+    Ok(if report.steps.iter().all(is_done) && report.is_ready() && report.displaced.is_empty() {
         Exit::Fine
     } else {
         Exit::NotAsWanted
@@ -131,6 +144,7 @@ fn plan(
         ) {
             Ok(operation) => {
                 step.restarted = drill_restarts(&operation, desired, status);
+                step.destinations = readiness::destinations(&operation, desired, status);
                 (step.homes, step.arriving) = (operation.homes, operation.running);
             }
             Err(RefusalReason::NotMovable(name, why)) => step.skip(format!("{name}: {why}")),
@@ -193,6 +207,10 @@ fn check_fencing(cluster: &Cluster<'_>, desired: &Desired, node: &str) -> Result
 }
 
 impl DrillReport {
+    fn is_ready(&self) -> bool {
+        self.steps.iter().all(|step| !step.is_unready)
+    }
+
     fn preview(&self) -> String {
         let line = |it: &DrillStep| match &it.reason {
             Some(reason) => format!("  {}: skipped, because of {reason}", it.name()),
@@ -226,6 +244,7 @@ impl DrillReport {
                 StepResult::Passed => Cell::toned("passed", Tone::Good),
                 StepResult::Failed => Cell::toned("failed", Tone::Bad),
                 StepResult::Skipped => Cell::toned("skipped", Tone::Warning),
+                StepResult::Cancelled => Cell::toned("cancelled", Tone::Warning),
                 StepResult::Planned => Cell::toned("not run", Tone::Warning),
             };
             table.push([
@@ -238,6 +257,9 @@ impl DrillReport {
         }
         let last = match &self.displaced[..] {
             [] => "All resources are where they were.".to_owned(),
+            names if self.steps.iter().any(|step| step.is_abandoned) => {
+                format!("Not moved back: {}; see `ringbeat mon`.", one_line(&short_list(names.to_vec())))
+            }
             names => format!("Not back yet: {}; see `ringbeat mon`.", one_line(&short_list(names.to_vec()))),
         };
         format!(

@@ -13,7 +13,7 @@ use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::scene::holders;
 use serde::Serialize;
 
-use super::outage;
+use super::{outage, readiness};
 use crate::bench::refusal;
 use crate::cluster::Cluster;
 use crate::desired::change::wait;
@@ -33,6 +33,8 @@ pub(super) enum StepResult {
     Skipped,
     Passed,
     Failed,
+    /// A later command has ended it, so it has no result.
+    Cancelled,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -46,6 +48,15 @@ pub(super) struct DrillStep {
     pub(super) restarted: BTreeSet<String>,
     #[serde(skip)]
     pub(super) arriving: BTreeSet<String>,
+    /// The node to which it moves each resource.
+    #[serde(skip)]
+    pub(super) destinations: BTreeMap<String, String>,
+    /// It is skipped because of a fault, and not because of the configuration.
+    #[serde(skip)]
+    pub(super) is_unready: bool,
+    /// It has ended without moving the resources back.
+    #[serde(skip)]
+    pub(super) is_abandoned: bool,
     pub(super) result: StepResult,
     pub(super) reason: Option<String>,
     pub(super) outage_ms: Option<f64>,
@@ -70,6 +81,11 @@ impl DrillStep {
         timeout: Duration,
         is_interrupted: &AtomicBool,
     ) -> Result<(), Failure> {
+        // The confirmation and the earlier steps may have taken minutes.
+        readiness::skip_unready(&cluster, std::slice::from_mut(self), timeout, is_interrupted)?;
+        if self.is_unready || is_interrupted.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let running = self.running_dependents(&cluster)?;
         let since = cluster.client()?.events(None, Some(1))?.last().map(|it| it.seq);
         let request = operation::begin(
@@ -92,11 +108,7 @@ impl DrillStep {
                 // A step that is about to end leaves a clearer result.
                 report = cluster.follow(report, Duration::from_secs(2), |_| ())?;
                 if report.state == OperationState::Waiting {
-                    cluster.request(&operation::begin(Operation::AbortDrill, why))?;
-                    cluster.follow(report, RETURN_TIMEOUT, |_| ())?;
-                    // The step has failed in any case, and the caller names what is not back.
-                    _ = self.await_dependents(&cluster, RETURN_TIMEOUT);
-                    return Err(refusal(format!("{why}; the cluster moves the resources back"), ""));
+                    return self.abort(cluster, report, why);
                 }
             } else if report.cause == Some(OperationCause::Fencing)
                 && !std::mem::replace(&mut has_fenced, true)
@@ -119,6 +131,11 @@ impl DrillStep {
             }
         }
         cluster.output.progress("");
+        if report.cause == Some(OperationCause::Cancelled) {
+            (self.result, self.is_abandoned) = (StepResult::Cancelled, true);
+            self.reason = Some("a later command or a change of the cluster has ended the drill".to_owned());
+            return Ok(());
+        }
         self.await_dependents(
             &cluster,
             deadline.saturating_duration_since(Instant::now()).max(RETURN_TIMEOUT),
@@ -135,6 +152,34 @@ impl DrillStep {
         }
         self.result = if self.reason.is_none() { StepResult::Passed } else { StepResult::Failed };
         Ok(())
+    }
+
+    /// Ends the step in any phase. The error says what becomes of the resources.
+    fn abort(
+        &mut self,
+        mut cluster: Cluster<'_>,
+        mut report: OperationReport,
+        why: &str,
+    ) -> Result<(), Failure> {
+        let answer: Option<OperationReport> =
+            cluster.request(&operation::begin(Operation::AbortDrill, why))?;
+        if let Some(refused) = answer.filter(|answer| answer.state == OperationState::Refused) {
+            return Err(refusal(format!("{why}, but the drill goes on: {}", refused.text), ""));
+        }
+        let began: Instant = Instant::now();
+        while report.state == OperationState::Waiting && began.elapsed() < RETURN_TIMEOUT {
+            report.next_step = None;
+            report = cluster.follow(report, EVENT_DELAY, |_| ())?;
+        }
+        let is_fenced: bool =
+            self.resource.is_none() && !cluster.view()?.known_status()?.is_online(&self.node);
+        self.is_abandoned = is_fenced && report.state != OperationState::Waiting;
+        if self.is_abandoned {
+            return Err(refusal(format!("{why}; the drill no longer waits for {}", self.node), ""));
+        }
+        // The step has failed in any case, and the caller names what is not back.
+        _ = self.await_dependents(&cluster, RETURN_TIMEOUT);
+        Err(refusal(format!("{why}; the cluster moves the resources back"), ""))
     }
 
     /// The operation ends when its own resources are back. Those that are ordered after them start later.

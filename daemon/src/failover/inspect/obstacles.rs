@@ -1,4 +1,4 @@
-//! Repeatedly checks which resources could not start on this node. Only the readiness report uses the result.
+//! Repeatedly checks which resources could not start on this node. Only the readiness report and drills use the result.
 //!
 //! It has a thread of its own, because a disk may hang.
 
@@ -73,7 +73,7 @@ fn watch(desired: &ArcSwap<Desired>, own: &str, host: &Host, door: &FailoverDoor
     }
 }
 
-fn obstacles(desired: &Desired, own: &str, host: &Host) -> BTreeMap<String, String> {
+pub(super) fn obstacles(desired: &Desired, own: &str, host: &Host) -> BTreeMap<String, String> {
     let index = ResourceIndex::new(desired);
     let started = LazyCell::new(|| Starts::new(&host.control).read());
     let networks = LazyCell::new(|| connected_networks(desired, host));
