@@ -44,6 +44,7 @@ use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::chain;
 use crate::plane::pins::{BPFFS, Pins};
 use crate::plane::probe::{self, Book};
+use crate::plane::service_cgroups::ServiceCgroups;
 use crate::plane::{Identity, Others, Plane, PlaneLink};
 use crate::reload::Reloader;
 use crate::reserve::{self, Reserve};
@@ -160,7 +161,7 @@ fn start_daemon(
     if others.is_some() {
         attach_address_gates(&config, &mut plane, &network.interfaces);
     }
-    let homes = homes(&config, &mut plane, &mut support);
+    let homes = homes(&config, &mut plane, others.as_ref(), &mut support);
     let cgroups = homes.cgroups.clone();
     let inherited = match &plane {
         // Who cannot look after the gates goes on with nothing.
@@ -377,12 +378,19 @@ fn attach_address_gates(config: &Config, plane: &mut Plane, interfaces: &Interfa
 }
 
 /// The cgroups of resources, and whether the gate stands on those of leased services.
-fn homes(config: &Config, plane: &mut Plane, support: &mut KernelSupport) -> Homes {
+fn homes(config: &Config, plane: &mut Plane, others: Option<&Others>, support: &mut KernelSupport) -> Homes {
     if config.own().witness() {
-        return Homes { cgroups: None, gate: Err("a witness runs no services".to_owned()) };
+        return Homes {
+            cgroups: None,
+            gate: Err("a witness runs no services".to_owned()),
+            interface_gates: None,
+        };
     }
     let tree = Tree::find(&cgroup_name(config)).map_err(|error| chain(&error));
-    let tree = tree.map(|it| it.with_id_folder(RuntimeFile::Cgroups.beside(config.cluster().control())));
+    let mut tree = tree.map(|it| it.with_id_folder(RuntimeFile::Cgroups.beside(config.cluster().control())));
+    if let (Ok(tree), Some(gates)) = (&mut tree, plane.gates()) {
+        tree.set_observer(Arc::<ServiceCgroups>::clone(&gates.service_cgroups));
+    }
     // If systemd has removed the old cgroup, its sockets lose their gate in the next step.
     tree.iter().for_each(Tree::close_orphans);
     let leased = tree.as_ref().map(Tree::leased).map_err(String::clone);
@@ -391,7 +399,7 @@ fn homes(config: &Config, plane: &mut Plane, support: &mut KernelSupport) -> Hom
         tracing::info!(why, "this node cannot run lease-protected services");
     }
     support.note(Feature::ServiceGate, gate.clone());
-    Homes { cgroups: tree.ok(), gate }
+    Homes { cgroups: tree.ok(), gate, interface_gates: others.map(Others::starter) }
 }
 
 /// The thread that holds addresses, if there can be any.

@@ -21,6 +21,7 @@ use ringbeat_common::lease;
 use ringbeat_common::limits::{GATES_MAX, PASS_ROWS, SERVICE_GATE};
 use ringbeat_common::maps::{AddressKey, Desired, Latch, ipv4_key};
 
+use crate::service_queue::{self, PacketSender};
 use crate::{atomic, clock, maps};
 
 pub(crate) const ETHERNET_BYTES: u32 = 14;
@@ -56,6 +57,9 @@ struct Arp {
 /// Whether a packet may leave.
 #[inline(always)]
 pub(crate) fn passes_out(ctx: &TcContext) -> bool {
+    if is_from_former_service(ctx) {
+        return false;
+    }
     if is_foreign(ctx, IPV4_ADDRESSES + 3, IPV6_ADDRESSES + 15) {
         return true;
     }
@@ -67,6 +71,22 @@ pub(crate) fn passes_out(ctx: &TcContext) -> bool {
         // Mostly it speaks for its own source, and is counted once.
         Some(address) if address != source => passes(&address, is_forwarded(ctx)),
         _ => true,
+    }
+}
+
+/// Whether the sender is a service that has been stopped, or has lost its lease, since the packet passed the cgroup's gate.
+#[inline(always)]
+fn is_from_former_service(ctx: &TcContext) -> bool {
+    match service_queue::sender(ctx.skb.skb) {
+        PacketSender::Other => false,
+        PacketSender::StoppedService => true,
+        PacketSender::Service => {
+            let now_ns: u64 = clock::now_ns();
+            let has_daemon: bool = is_alive(now_ns);
+            let has_lease: bool =
+                maps::lease().is_some_and(|words| lease::is_open(&words, SERVICE_GATE, now_ns));
+            !(has_daemon && has_lease)
+        }
     }
 }
 
@@ -128,7 +148,11 @@ fn is_foreign(ctx: &TcContext, ipv4: u32, ipv6: u32) -> bool {
 pub(crate) fn passes_cgroup(ctx: &SkBuffContext) -> bool {
     // SAFETY: the kernel keeps the context for the program's run.
     let ifindex = unsafe { (*ctx.skb.skb).ifindex };
-    ifindex == maps::LOOPBACK || passes_gate(SERVICE_GATE, clock::now_ns(), None)
+    if ifindex == maps::LOOPBACK {
+        return true;
+    }
+    service_queue::learn_level(ctx.skb.skb);
+    passes_gate(SERVICE_GATE, clock::now_ns(), None)
 }
 
 /// The address that a leaving packet is from; of ARP, the one that it speaks for.

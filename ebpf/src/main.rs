@@ -20,6 +20,7 @@ mod maps;
 mod obituary;
 mod ordered;
 mod packet;
+mod service_queue;
 mod test_session;
 mod virtual_mac;
 

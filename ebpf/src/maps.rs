@@ -24,6 +24,8 @@ use ringbeat_common::watch::Watch;
 use crate::atomic;
 
 pub(crate) const MAPPED: usize = 1024;
+/// `BPF_F_NO_PREALLOC`.
+const NO_PREALLOC: usize = 1;
 /// The loopback interface's number in every network namespace (LOOPBACK_IFINDEX of linux's include/net/flow.h). A test run
 /// has it too: that is how the daemon passes in the frames of a link that has no XDP.
 pub(crate) const LOOPBACK: u32 = 1;
@@ -92,6 +94,12 @@ pub(crate) static MACS: HashMap<[u32; 5], AddressKey, { 2 * VIRTUAL_MACS_MAX }> 
 /// When the last probe arrived from the node whose beat this node follows. Written by the XDP program.
 #[btf_map]
 static LEADER_BEAT: Array<u64, 1, MAPPED> = Array::new();
+/// The id of the cgroup that has the gate of services, written by the daemon; and its level, written by that gate.
+#[btf_map]
+pub(crate) static SERVICE_CGROUP: Array<[u64; 2], 1, MAPPED> = Array::new();
+/// The ids of the cgroups in which services ran until their stop. Written by the daemon.
+#[btf_map]
+pub(crate) static STOPPED_CGROUPS: HashMap<u64, u8, 4096, NO_PREALLOC> = HashMap::new();
 /// To the daemon.
 #[btf_map]
 pub(crate) static EVENTS: RingBuf<Event, EVENT_RING_BYTES> = RingBuf::new();

@@ -21,6 +21,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags, XattrFlags};
@@ -28,7 +29,7 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 use crate::kill_fallback::kill_each;
-use crate::orphans::Orphans;
+use crate::orphans::{CgroupObserver, Orphans};
 use crate::sys::handle::open_cgroup;
 
 /// A resource's folder ends like this, so that no resource is named like a file of the kernel.
@@ -70,6 +71,7 @@ pub enum CgroupError {
 pub struct Tree {
     root: PathBuf,
     id_folder: Option<PathBuf>,
+    pub(crate) observer: Option<Arc<dyn CgroupObserver>>,
 }
 
 impl Tree {
@@ -88,13 +90,18 @@ impl Tree {
         for branch in [LEASED, FREE] {
             fs::create_dir_all(root.join(branch)).map_err(refused)?;
         }
-        Ok(Self { root: root.to_owned(), id_folder: None })
+        Ok(Self { root: root.to_owned(), id_folder: None, observer: None })
     }
 
     /// Lists the cgroups of leased services in this folder, for [`Self::close_orphans`] in the next daemon.
     #[must_use]
     pub fn with_id_folder(self, folder: PathBuf) -> Self {
         Self { id_folder: Some(folder), ..self }
+    }
+
+    /// Reports the cgroups of leased services to this observer.
+    pub fn set_observer(&mut self, observer: Arc<dyn CgroupObserver>) {
+        self.observer = Some(observer);
     }
 
     pub(crate) fn id_file(&self, name: &str) -> Option<PathBuf> {
@@ -106,7 +113,7 @@ impl Tree {
         for file in self.id_folder.iter().flat_map(fs::read_dir).flatten().flatten() {
             if let Some(resource) = file.file_name().to_str().and_then(|it| it.strip_suffix(IDS_END))
                 && !populated(&self.resource(resource, true))
-                && let Err(error) = Orphans::new(Some(file.path())).end_now()
+                && let Err(error) = Orphans::new(Some(file.path()), self.observer.clone()).end_now()
             {
                 tracing::warn!(resource, %error, "cannot close the stopped service's connections");
             }

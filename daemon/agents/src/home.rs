@@ -44,7 +44,10 @@ impl Home {
                 Places { open: tree.resource(resource, false), gated: Some(tree.resource(resource, true)) }
             }
         });
-        let orphans = Orphans::new(tree.filter(|_| !is_device).and_then(|tree| tree.id_file(resource)));
+        let orphans = Orphans::new(
+            tree.filter(|_| !is_device).and_then(|tree| tree.id_file(resource)),
+            tree.and_then(|tree| tree.observer.clone()),
+        );
         Self { resource: resource.to_owned(), places, check: Mutex::new(()), orphans }
     }
 

@@ -55,6 +55,7 @@ pub use self::foreign::{ForeignDaemon, describe_fence_agent, describe_ocf_agent}
 pub use self::order::{
     Action, Agent, Attribute, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role, Scope, TIMEOUT,
 };
+pub use self::orphans::CgroupObserver;
 pub use self::process::Exit;
 pub use self::reload_signal::send_reload_signal;
 pub use self::run::OUTPUT_MAX;

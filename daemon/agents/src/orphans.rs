@@ -5,13 +5,14 @@
 //! found by their cgroup (sock_diag(7)). The cgroups may be gone when the next daemon starts, so a file lists them: the boot ID
 //! and their numbers, separated by white space.
 //!
-//! Deliberately not here: other protocols than TCP.
+//! Packets of any protocol may also wait for address resolution. A [`CgroupObserver`] has the kernel drop those.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
+use std::{fmt, fs, io};
 
 use tokio::time::{Instant, sleep};
 
@@ -31,17 +32,26 @@ const CGROUP_ID: u16 = 21;
 /// The states of a closed socket: `FIN_WAIT1`, `FIN_WAIT2`, `LAST_ACK`, `CLOSING`.
 const CLOSED: u32 = 1 << 4 | 1 << 5 | 1 << 9 | 1 << 11;
 
+/// Learns the cgroup ids of lease-protected services.
+pub trait CgroupObserver: fmt::Debug + Send + Sync {
+    /// A service runs in this cgroup, or is about to.
+    fn in_use(&self, id: u64);
+    /// The service has stopped, and no more packets of this cgroup may leave the node.
+    fn stopped(&self, id: u64);
+}
+
 /// The connections that one service may have left.
 pub(crate) struct Orphans {
     /// The numbers of its cgroups behind the gate, since it was last stopped.
     lives: RefCell<VecDeque<u64>>,
     file: Option<PathBuf>,
+    observer: Option<Arc<dyn CgroupObserver>>,
 }
 
 impl Orphans {
     /// Begins with the cgroups that an earlier daemon has listed in this file.
-    pub(crate) fn new(file: Option<PathBuf>) -> Self {
-        Self { lives: RefCell::new(file.as_deref().and_then(read).unwrap_or_default()), file }
+    pub(crate) fn new(file: Option<PathBuf>, observer: Option<Arc<dyn CgroupObserver>>) -> Self {
+        Self { lives: RefCell::new(file.as_deref().and_then(read).unwrap_or_default()), file, observer }
     }
 
     /// The service runs in this cgroup, or has.
@@ -51,6 +61,9 @@ impl Orphans {
             lives.pop_front();
         }
         lives.extend(cgroup.id());
+        if let (Some(observer), Some(id)) = (&self.observer, cgroup.id()) {
+            observer.in_use(id);
+        }
         if let Some(file) = &self.file
             && let Err(error) = write(file, &lives)
         {
@@ -64,17 +77,29 @@ impl Orphans {
     /// The kernel cannot tell them, or end them (`CONFIG_INET_DIAG_DESTROY`).
     pub(crate) async fn end(&self) -> io::Result<()> {
         let (lives, end) = (self.lives.take(), Instant::now() + DRAIN);
-        let mut left = closed_in(&lives)?;
-        while !left.is_empty() && Instant::now() < end {
+        let mut left = closed_in(&lives);
+        while left.as_ref().is_ok_and(|sockets| !sockets.is_empty()) && Instant::now() < end {
             sleep(LOOK).await;
-            left = closed_in(&lives)?;
+            left = closed_in(&lives);
         }
-        self.reset(left)
+        self.finish(&lives, left)
     }
 
     /// The same without time to drain.
     pub(crate) fn end_now(&self) -> io::Result<()> {
-        self.reset(closed_in(&self.lives.take())?)
+        let lives: VecDeque<u64> = self.lives.take();
+        self.finish(&lives, closed_in(&lives))
+    }
+
+    /// The resets come first, because the observer would drop them too.
+    fn finish(&self, lives: &VecDeque<u64>, left: io::Result<Vec<Socket>>) -> io::Result<()> {
+        let result: io::Result<()> = left.and_then(|sockets| self.reset(sockets));
+        if let Some(observer) = &self.observer {
+            for id in lives {
+                observer.stopped(*id);
+            }
+        }
+        result
     }
 
     fn reset(&self, sockets: Vec<Socket>) -> io::Result<()> {

@@ -37,6 +37,7 @@ use self::worker::Worker;
 use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, StateDoor};
 use crate::network::InterfaceTable;
 use crate::plane::features::KernelSupport;
+use crate::plane::others::GateStarter;
 use crate::sys::realtime::Courtesy;
 use crate::sys::sysrq::Sysrq;
 
@@ -46,6 +47,8 @@ pub struct Homes {
     pub cgroups: Option<Tree>,
     /// Whether the gate stands on those of leased services; else why not.
     pub gate: Result<(), String>,
+    /// For the gates on interfaces, which drop the queued packets of services.
+    pub interface_gates: Option<GateStarter>,
 }
 
 /// What this machine can do for resources.

@@ -18,6 +18,7 @@ use ringbeat_core::policy::plan::Task;
 
 use super::Homes;
 use super::starts::Starts;
+use crate::plane::others::GateStarter;
 use crate::sys::clock::boot_ns;
 
 /// Where the agents of Debian's packages are.
@@ -30,6 +31,8 @@ pub(super) struct ActionRunner {
     pub(super) agents: Agents,
     pub(super) starts: Starts,
     cgroups: Option<Tree>,
+    /// None once they have been asked for.
+    interface_gates: Option<GateStarter>,
     /// Since when the agents' status may be out of date, in ns.
     outdated_ns: Option<u64>,
     /// The view and the configuration of that status.
@@ -59,6 +62,7 @@ impl ActionRunner {
             },
             starts: Starts::new(config.cluster().control()),
             cgroups,
+            interface_gates: homes.interface_gates,
             outdated_ns: None,
             informed: None,
         })
@@ -102,6 +106,11 @@ impl ActionRunner {
         let is_current = self.informed == Some((controller.view(), controller.version()));
         if act.resource.kind == Some(Kind::Ocf) && (act.task != Task::Probe || !is_current) {
             self.inform(controller);
+        }
+        if order.is_gated
+            && let Some(gates) = self.interface_gates.take()
+        {
+            gates.start();
         }
         self.agents.order(order);
         // It has waited for its permission, and maintenance may have begun meanwhile.

@@ -24,6 +24,7 @@ use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, Loaded, chain};
 use super::logs::GateLogs;
 use super::macs::MacTable;
 use super::pins::{GATE_CGROUP, MARKED, Pins};
+use super::service_cgroups::ServiceCgroups;
 use super::variant;
 use crate::carrier::LOOPBACK;
 use crate::sys::bpf::Hook;
@@ -81,6 +82,8 @@ pub struct KernelGates {
     desired: DesiredAddresses,
     /// The virtual MAC addresses.
     pub macs: MacTable,
+    /// The cgroups of services.
+    pub service_cgroups: Arc<ServiceCgroups>,
     /// The keys in `addresses`, as this daemon has named them.
     own_addresses: Vec<AddressKey>,
     programs: Result<Arc<GatePrograms>, String>,
@@ -145,6 +148,10 @@ impl KernelGates {
             macs: HashMap::try_from(loaded.take("MACS")?)
                 .and_then(MacTable::new)
                 .map_err(map_error("MACS"))?,
+            service_cgroups: Arc::new(ServiceCgroups::new(
+                mapped(&mut loaded, "SERVICE_CGROUP", 1)?,
+                HashMap::try_from(loaded.take("STOPPED_CGROUPS")?).map_err(map_error("STOPPED_CGROUPS"))?,
+            )),
             own_addresses: Vec::new(),
             programs,
             gated: (Vec::new(), 0),
@@ -293,7 +300,9 @@ impl KernelGates {
 
     /// See [`super::Plane::gate_services`].
     pub fn gate_services(&mut self, cgroup: &Path) -> Result<(), LoadError> {
-        self.loaded.attach_cgroup_gate(cgroup, self.pins.as_ref())
+        let id: u64 = self.loaded.attach_cgroup_gate(cgroup, self.pins.as_ref())?;
+        self.service_cgroups.set_gated(id);
+        Ok(())
     }
 
     /// See [`super::Plane::gate_log`].

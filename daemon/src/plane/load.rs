@@ -288,8 +288,8 @@ impl Loaded {
     }
 
     /// Puts the gate of leased services on both directions of a cgroup, and so of all below it, beside whatever is
-    /// there.
-    pub fn attach_cgroup_gate(&mut self, cgroup: &Path, pins: Option<&Pins>) -> Result<(), LoadError> {
+    /// there. Returns the cgroup's id.
+    pub fn attach_cgroup_gate(&mut self, cgroup: &Path, pins: Option<&Pins>) -> Result<u64, LoadError> {
         let name = GATE_CGROUP;
         let fail = |why: String| LoadError::Attach { name, interface: cgroup.display().to_string(), why };
         self.has(name).map_err(LoadError::Unsupported)?;
@@ -323,7 +323,7 @@ impl Loaded {
             // Whatever runs in another one, by a daemon that was started elsewhere, stays behind its gate.
             pins.remove_links(|pin| gated_cgroup(pin).is_none_or(|id| Former::find(id) != Former::Gone));
         }
-        Ok(())
+        Ok(id)
     }
 
     /// Pins a link, or holds it where there are no pins.

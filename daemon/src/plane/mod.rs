@@ -27,6 +27,7 @@ pub mod probe;
 mod programs;
 pub mod reading;
 pub mod relay;
+pub mod service_cgroups;
 pub mod socket;
 pub mod stub;
 pub mod table;

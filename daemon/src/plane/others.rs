@@ -4,7 +4,8 @@
 //! A thread of its own, with normal scheduling, keeps them there: the kernel attaches under the lock of all its network
 //! configuration and waits for every processor, which is nothing for the main loop. Where the configuration has
 //! addresses, the first pass is made by whoever starts it, before anything can be held; else it begins when an
-//! interface is asked for. Links are held by their pins alone, so an interface that comes and goes costs nothing.
+//! interface is asked for, or with the first action on a lease-protected service.
+//! Links are held by their pins alone, so an interface that comes and goes costs nothing.
 //! Classic tc filters can be deleted by others: the thread restores those of all interfaces when the kernel reports a change.
 //!
 //! Deliberately not there: any decision. A gate that cannot be put somewhere is told; who holds something keeps it.
@@ -39,9 +40,26 @@ enum News {
 /// The number that an interface had, 0 if it was missing, and whether all gates stand on it. It says nothing of the next one of that name.
 type Whole = (u32, Result<(), String>);
 
+enum GateRequest {
+    /// The gate for this node's own packets, on all interfaces.
+    Begin,
+    /// Also both gates on this interface.
+    Interface(String),
+}
+
+/// Lets another thread ask for the gate on all interfaces.
+pub struct GateStarter(Sender<GateRequest>);
+
+impl GateStarter {
+    /// Does not wait for the gates.
+    pub fn start(self) {
+        self.0.send(GateRequest::Begin);
+    }
+}
+
 /// The face of the thread.
 pub struct Others {
-    orders: Sender<String>,
+    orders: Sender<GateRequest>,
     news: Mailbox<News>,
     fault: Option<String>,
     /// What was asked for; none as long as there is no answer.
@@ -73,6 +91,11 @@ impl Others {
         Ok(Self { orders, news, fault, whole: BTreeMap::new() })
     }
 
+    /// For a node that may get services, and no floating IP.
+    pub fn starter(&self) -> GateStarter {
+        GateStarter(self.orders.clone())
+    }
+
     /// Why a gate is missing somewhere.
     pub fn fault(&mut self) -> Option<&str> {
         self.take_news();
@@ -99,7 +122,7 @@ impl Others {
             // Or another interface has the name by now.
             None | Some(Some(_)) => {}
         }
-        if self.orders.try_send(interface.to_owned()).is_err() {
+        if self.orders.try_send(GateRequest::Interface(interface.to_owned())).is_err() {
             return Some(Err(OVER.to_owned()));
         }
         self.whole.insert(interface.to_owned(), None);
@@ -118,7 +141,7 @@ impl Others {
 
 /// The thread's end of the line.
 struct Line {
-    asked: Mailbox<String>,
+    asked: Mailbox<GateRequest>,
     nudge: Wake,
     say: Sender<News>,
     /// The fault that was told last.
@@ -153,9 +176,12 @@ impl Keeper {
             let _ = poll(&mut fds, begins.then(|| timespec(LOOK_NS)).as_ref());
             line.nudge.clear();
             let _ = notes.map(Subscription::drain);
-            let asked: Vec<String> = std::iter::from_fn(|| line.asked.take()).collect();
-            begins |= !asked.is_empty();
-            self.asked.extend(asked.into_iter().map(|interface| (interface, 0)));
+            while let Some(request) = line.asked.take() {
+                begins = true;
+                if let GateRequest::Interface(interface) = request {
+                    self.asked.insert(interface, 0);
+                }
+            }
             if !begins {
                 continue;
             }

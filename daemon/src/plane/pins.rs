@@ -30,6 +30,7 @@ use rustix::process::geteuid;
 use thiserror::Error;
 
 use super::filter::{CLSACT, TcFilter, remove_unused_qdisc};
+use super::service_cgroups::STOPPED_CGROUPS_MAX;
 use crate::sys::bpf;
 
 /// The gate of leased services.
@@ -45,7 +46,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 24] = [
+const LAYOUT: [(&str, usize, usize); 26] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -68,6 +69,8 @@ const LAYOUT: [(&str, usize, usize); 24] = [
     ("MACS", size_of::<AddressKey>(), 2 * VIRTUAL_MACS_MAX),
     ("TESTS", size_of::<TestRow>(), TEST_ROWS),
     ("LEADER_BEAT", size_of::<u64>(), 1),
+    ("SERVICE_CGROUP", size_of::<[u64; 2]>(), 1),
+    ("STOPPED_CGROUPS", 1, STOPPED_CGROUPS_MAX),
     ("EVENTS", 0, EVENT_RING_BYTES),
     ("ALARM", 16, 1),
 ];

@@ -12,6 +12,7 @@ mod floating;
 mod kernel;
 mod keys;
 mod links;
+mod queued_packets;
 mod quorum;
 mod recovery;
 mod reload;
@@ -32,6 +33,7 @@ use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use ringbeat_agents::Tree;
 use ringbeat_common::event::LEASE_CELL;
+use ringbeat_common::limits::GATES_MAX;
 use ringbeat_common::test_session::FIRST_TEST_CELL;
 use ringbeat_config::Config;
 use ringbeat_control::{DaemonState, Event, EventRecord, Realtime, incarnation_text};
@@ -607,6 +609,10 @@ impl Runtime {
         }
         if let Some(cgroups) = &self.info.cgroups {
             cgroups.tidy();
+        }
+        let passes = (0..GATES_MAX).map(|gate| self.kernel.plane.gate_log(gate).last_pass_ns);
+        if let Err(error) = queued_packets::await_neighbour_queues(passes.max().unwrap_or(0)) {
+            tracing::warn!(%error, "cannot read the neighbour table; queued packets of stopped resources may still be sent");
         }
         let gated = Pins::gated_services(Path::new(BPFFS), self.info.config.cluster().name());
         match (&self.info.pins, &self.kernel.plane) {

@@ -60,6 +60,7 @@ mod pacing;
 mod pins;
 mod programs;
 mod promotion;
+mod queued_packets;
 mod quorum;
 mod read_only;
 mod releases;
@@ -265,6 +266,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         unmoved::TESTS,
         outages::TESTS,
         ungated::TESTS,
+        queued_packets::TESTS,
         new_daemon::TESTS,
         twin::TESTS,
         twins::TESTS,

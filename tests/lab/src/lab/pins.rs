@@ -19,8 +19,10 @@ use super::Node;
 /// Where the pins of the lab's cluster are, inside the node.
 const PINS: &str = "sys/fs/bpf/ringbeat-lab";
 /// What the newest version added.
-const ADDED: [&str; 12] = [
+const ADDED: [&str; 14] = [
     "LEADER_BEAT",
+    "SERVICE_CGROUP",
+    "STOPPED_CGROUPS",
     "OWN_ADDRESSES",
     "LEASE",
     "GATE_LOGS",

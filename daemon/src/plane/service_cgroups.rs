@@ -1,0 +1,62 @@
+//! The cgroups by which the gates on interfaces recognise the queued packets of services. See `ebpf/src/service_queue.rs`.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, PoisonError};
+
+use aya::maps::{HashMap, MapData};
+use ringbeat_agents::CgroupObserver;
+
+use crate::sys::mapped::Mapped;
+
+/// The size of the map `STOPPED_CGROUPS`.
+pub(super) const STOPPED_CGROUPS_MAX: usize = 4096;
+
+/// The maps `SERVICE_CGROUP` and `STOPPED_CGROUPS`.
+#[derive(Debug)]
+pub struct ServiceCgroups {
+    gated: Mapped<[u64; 2]>,
+    stopped: Mutex<StoppedCgroups>,
+}
+
+#[derive(Debug)]
+struct StoppedCgroups {
+    map: HashMap<MapData, u64, u8>,
+    /// The map's keys in the order of their eviction.
+    ids: VecDeque<u64>,
+}
+
+impl ServiceCgroups {
+    pub(super) fn new(gated: Mapped<[u64; 2]>, map: HashMap<MapData, u64, u8>) -> Self {
+        let mut ids: Vec<u64> = map.keys().map_while(Result::ok).collect();
+        ids.sort_unstable();
+        Self { gated, stopped: Mutex::new(StoppedCgroups { map, ids: ids.into() }) }
+    }
+
+    /// Names the cgroup that has the gate of services.
+    pub(super) fn set_gated(&self, id: u64) {
+        self.gated.word(0, 0).store(id, Ordering::SeqCst);
+    }
+}
+
+impl CgroupObserver for ServiceCgroups {
+    fn in_use(&self, id: u64) {
+        let mut stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
+        if stopped.map.remove(&id).is_ok() {
+            stopped.ids.retain(|other| *other != id);
+        }
+    }
+
+    fn stopped(&self, id: u64) {
+        let mut stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
+        if stopped.ids.len() == STOPPED_CGROUPS_MAX
+            && let Some(oldest) = stopped.ids.pop_front()
+        {
+            let _ = stopped.map.remove(&oldest);
+        }
+        match stopped.map.insert(id, 1, 0) {
+            Ok(()) => stopped.ids.push_back(id),
+            Err(error) => tracing::warn!(%error, "cannot drop the queued packets of a stopped service"),
+        }
+    }
+}
