@@ -36,6 +36,7 @@ mod groups;
 mod headline;
 mod heirs;
 mod history;
+mod holds;
 mod hostile;
 mod interface;
 mod keepalived_takeover;
@@ -255,6 +256,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         lifecycle::TESTS,
         admin_operations::TESTS,
         drills::TESTS,
+        holds::TESTS,
         keepalived_takeover::TESTS,
         read_only::TESTS,
         reload_links::TESTS,

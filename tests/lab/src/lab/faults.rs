@@ -172,6 +172,13 @@ impl Lab {
         Ok(stamp_ns)
     }
 
+    /// Sets the switch port of a node's service interface up or down.
+    pub fn set_service_carrier(&self, node: &str, is_up: bool) -> Result<()> {
+        let port: String = topology::port(SERVICE, self.node(node)?.slot()?);
+        let line: String = format!("link set {port} {}\n", if is_up { "up" } else { "down" });
+        self.node(topology::SWITCH)?.in_network(|| topology::ip_batch(&line))?
+    }
+
     /// The cuts in force, by link, sender and receiver.
     pub fn cuts_in_force(&self) -> Result<Vec<CutInForce>> {
         let Ok(words) = self.cuts() else { return Ok(Vec::new()) };
