@@ -2,7 +2,10 @@
 
 use anyhow::{Context as _, Result, bail};
 
-use super::story::{Story, words};
+use super::{
+    floating_ip,
+    story::{Story, words},
+};
 
 /// Pacemaker runs fence agents from /usr/sbin only, so the lab's agent takes the place of this one.
 pub(super) const FENCE_AGENT: &str = "fence_dummy";
@@ -21,6 +24,7 @@ pub(super) fn render(story: &Story) -> Result<String> {
             ["property", pair] => properties.extend(pair.split_once('=')),
             ["default", pair] => defaults = pairs("meta_attributes", "defaults", &[pair]),
             ["device", name, does] => resources.push((name, device(name, does, story.nodes))),
+            ["resource", floating_ip::NAME] => resources.push((floating_ip::NAME, floating_ip::primitive())),
             ["resource", name, on_fail, ref meta @ ..] => {
                 resources.push((name, primitive(name, on_fail, meta)))
             }

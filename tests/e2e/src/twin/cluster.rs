@@ -17,6 +17,7 @@ use ringbeat_lab::{Cut, Lab, Node, PACEMAKER_LOG, ProcessState};
 use super::{
     cib, commands,
     daemons::Manager,
+    floating_ip,
     story::{Outcome, Story, is_cloned, parts, words},
 };
 use crate::support::fence_device::Fence;
@@ -25,6 +26,8 @@ use crate::support::fence_device::Fence;
 const QUIET: Duration = Duration::from_millis(1600);
 /// Covers the detection of a lost node, and Ringbeat's grace period.
 const LOSS_DELAY: Duration = Duration::from_secs(4);
+/// The kernel may report a change of the carrier a second late.
+const CARRIER_LOSS: Duration = Duration::from_millis(1200);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The exit code of timeout(1).
 const TIMED_OUT: i32 = 124;
@@ -138,6 +141,12 @@ impl Cluster {
                 self.lab.cut(&Cut::node(name))?;
                 self.isolated.borrow_mut().insert(name.to_owned());
             }
+            ["carrier-blip", name] => {
+                for is_up in [false, true] {
+                    self.lab.set_service_carrier(name, is_up)?;
+                    thread::sleep(CARRIER_LOSS);
+                }
+            }
             ["kill-daemon", _] => drop(node.kill()?),
             _ => bail!("unknown action"),
         }
@@ -194,6 +203,9 @@ impl Cluster {
             }
             if node.is_crashed() {
                 continue;
+            }
+            if floating_ip::is_on(&node)? {
+                seen.running.insert(format!("{}@{}", floating_ip::NAME, node.name()));
             }
             for file in fs::read_dir(services(&node)?)?.flatten() {
                 let instance = format!("{}@{}", file.file_name().display(), node.name());

@@ -9,7 +9,7 @@ use ringbeat_lab::{
     pacemaker::{ClusterStatus, TIMEOUT, run},
 };
 
-use super::cib::FENCE_AGENT;
+use super::{cib::FENCE_AGENT, floating_ip};
 use crate::support::{expect::wait_for, resources::report};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(25);
@@ -74,7 +74,7 @@ impl Manager {
             let text = run(node, "ringbeat import /etc/ringbeat/cib.xml --only cluster")?;
             fs::write(
                 node.etc().join("cluster.toml"),
-                text.replace(FENCE_AGENT, &fence_agent.to_string_lossy()),
+                floating_ip::make_built_in(text)?.replace(FENCE_AGENT, &fence_agent.to_string_lossy()),
             )?;
             run(node, "ringbeat config apply /etc/ringbeat/cluster.toml")?;
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use fastrand::Rng;
 
 use super::{
+    floating_ip,
     layout::{Layout, Unit, pick, score, stickiness},
     story::{Outcome, Story, is_cloned, parts},
 };
@@ -77,12 +78,45 @@ impl Generator {
             self.undo.remove(&steps);
             return Some((steps, Vec::new()));
         }
+        if self.rng.u8(..5) == 0
+            && let Some(episode) = self.maintain(last, online)
+        {
+            return Some(episode);
+        }
         match self.rng.u8(..100) {
             0..32 => self.operate(last),
             32..54 => self.edit(),
             54..82 => self.resource_fault(last, online),
             _ => self.node_fault(online),
         }
+    }
+
+    /// Work on the holder of the floating IP during maintenance.
+    fn maintain(&mut self, last: &Outcome, online: &[String]) -> Option<Episode> {
+        let (rng, is_whole) = (&mut self.rng, online.len() == self.nodes.len());
+        let (_, node) = last
+            .running
+            .iter()
+            .map(|instance| parts(instance))
+            .find(|(name, _)| *name == floating_ip::NAME)
+            .filter(|_| is_whole)?;
+        let is_of_node = rng.u8(..3) > 0;
+        let [begin, end] = if is_of_node {
+            ["maintenance", "unmaintenance"].map(|verb| format!("{verb} {node}"))
+        } else {
+            [true, false].map(|is_on| format!("property maintenance-mode={is_on}"))
+        };
+        let work = pick::<&[&str]>(
+            rng,
+            &[&["stop", "start"], &["carrier-blip"], &["stop", "start", "carrier-blip"]],
+        );
+        let mut steps = vec![begin];
+        steps.extend(work.iter().map(|verb| format!("{verb} {node}")));
+        let other = pick(rng, online);
+        if is_of_node && other != node && rng.bool() {
+            steps.push(format!("crash {other}"));
+        }
+        Some((steps, vec![end]))
     }
 
     /// A daily command.

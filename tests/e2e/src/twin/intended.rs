@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
+    floating_ip,
     history::History,
     story::{Outcome, is_cloned, parts},
 };
@@ -23,6 +24,7 @@ pub(super) enum Intended {
     QuorumLoss,
     ProbeAfterMaintenance,
     NewPlan,
+    AddressNeedsDaemon,
 }
 
 /// The intended differences that account for all in which two outcomes differ; none if something is left.
@@ -97,6 +99,24 @@ pub(super) fn idle_node<'a>(
     ours: &Outcome,
 ) -> Option<&'a String> {
     theirs.fenced.iter().find(|it| !ours.fenced.contains(*it) && history.was_lost_idle(it))
+}
+
+/// Pacemaker's floating IP outlasts a daemon that stops during a hold. Ringbeat's is down until the daemon returns if its group keeps
+/// it there, and else fails over. Returns Ringbeat's instances with the address in Pacemaker's place, if that has happened.
+pub(super) fn address_without_daemon(
+    history: &History<'_>,
+    theirs: &Outcome,
+    ours: &Outcome,
+) -> Option<BTreeSet<String>> {
+    let kept = instances(&theirs.running, floating_ip::NAME).find(|kept| !ours.running.contains(*kept))?;
+    let (node, holders) = (parts(kept).1, instances(&ours.running, floating_ip::NAME).count());
+    let is_tied = history.related(floating_ip::NAME).len() > 1;
+    let awaits_daemon = is_tied && holders == 0 && history.is_between(&["stop", node], &["start", node]);
+    let has_stopped_in_maintenance = history.is_between(&["maintenance", node], &["unmaintenance", node])
+        && history.is_between(&["stop", node], &["maintenance", node]);
+    let has_failed_over = !is_tied && holders == 1 && has_stopped_in_maintenance;
+    let others = ours.running.iter().filter(|instance| parts(instance).0 != floating_ip::NAME);
+    (awaits_daemon || has_failed_over).then(|| others.chain([kept]).cloned().collect())
 }
 
 fn fencing(history: &History<'_>, theirs: &Outcome, ours: &Outcome) -> Option<Intended> {
@@ -248,7 +268,9 @@ fn has_reached_aim(history: &History<'_>, after: &Outcome) -> Option<bool> {
             let mut old = history.before.running.iter().filter(is_on_node).peekable();
             let count = |it: &Outcome| it.running.len();
             old.peek().is_some()
-                && old.all(|it| after.restarted.contains(it) || !after.running.contains(it))
+                && old
+                    .filter(|instance| parts(instance).0 != floating_ip::NAME)
+                    .all(|it| after.restarted.contains(it) || !after.running.contains(it))
                 && all_run
                 && is_there
                 && count(after) >= count(&history.before)

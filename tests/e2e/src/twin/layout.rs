@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use super::story::Story;
+use super::{floating_ip, story::Story};
 
 /// A resource, group or clone that is inside no other.
 #[derive(Clone, Debug)]
@@ -121,7 +121,13 @@ fn define(rng: &mut Rng, unit: &Unit, nodes: u8) -> Vec<String> {
     let mut inner = unit.members[0].as_str();
     if unit.members.len() > 1 {
         inner = if unit.is_clone() { "base" } else { &unit.name };
-        lines.push(format!("group {inner} {}", unit.members.join(" ")));
+        let mut members = unit.members.clone();
+        // It has no agent that steps could break, so the unit does not list it.
+        if !unit.is_clone() && rng.u8(..3) > 0 {
+            lines.push(format!("resource {}", floating_ip::NAME));
+            members.insert(rng.usize(..members.len()), floating_ip::NAME.to_owned());
+        }
+        lines.push(format!("group {inner} {}", members.join(" ")));
     }
     if unit.is_clone() {
         let (name, instances) =

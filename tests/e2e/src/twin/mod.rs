@@ -6,6 +6,7 @@ mod cib;
 mod cluster;
 mod commands;
 mod daemons;
+mod floating_ip;
 mod generator;
 mod history;
 mod intended;

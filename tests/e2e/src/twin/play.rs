@@ -108,6 +108,10 @@ fn play_aligned(
         used.push(Intended::IdleNode);
         ours.fenced.extend(cluster.play(&format!("fence {node}"))?.fenced);
     }
+    if let Some(running) = intended::address_without_daemon(history, &step.outcome, &ours) {
+        used.push(Intended::AddressNeedsDaemon);
+        ours.running = running;
+    }
     Ok(ours)
 }
 
