@@ -20,12 +20,12 @@ use rustix::process::Signal;
 
 use super::{
     log::{AgentLog, alternation},
-    model::{Allowance, Model, Power, Shape, Step},
+    model::{Allowance, ClusterHold, Model, Power, RESOURCES, Shape, Step},
 };
 use crate::{
     Broken, Ctx,
     support::{
-        commands::command,
+        commands::{command, ringbeat},
         daemon_process::{PATIENCE, end, start},
         expect::{client, status, wait},
         fence_device::Fence,
@@ -37,6 +37,8 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_millis(40);
+/// The kernel may report a change of the carrier a second late.
+const CARRIER_DELAY: Duration = Duration::from_millis(1100);
 const PROBE_NS: u64 = 4_000_000;
 
 /// The score is set only when the role changes, as MariaDB's agent does.
@@ -132,13 +134,20 @@ impl Cluster {
         let maintenance =
             model.maintenance.map(|it| format!("[[node]]\nname = '{}'\nmaintenance = true", name(it)));
         let maintenance = maintenance.unwrap_or_default();
+        let is_in_maintenance = model.hold == Some(ClusterHold::Maintenance);
+        let [address_meta, db_meta, pg_meta] = RESOURCES.map(|resource| {
+            if model.hold == Some(ClusterHold::Unmanaged(resource)) { "meta.is_managed = false" } else { "" }
+        });
         format!(
             r#"# change {number}
+[cluster]
+maintenance_mode = {is_in_maintenance}
 [defaults]
 resource_stickiness = 100
 {maintenance}
 [[resource]]
 name = "address"
+{address_meta}
 kind = "address"
 [resource.parameters]
 address = "{ADDRESS}/24"
@@ -151,11 +160,13 @@ resource = "address"
 command = ["/bin/sh", "-c", "echo $(uname -n) notify $0 >> {log}", "{{state}}"]
 [[resource]]
 name = "db"
+{db_meta}
 kind = "ocf"
 agent = "{agent}"
 operations = [{{ action = "monitor", interval_ms = 3000 }}]
 [[resource]]
 name = "pg"
+{pg_meta}
 kind = "ocf"
 agent = "{agent}"
 operations = [{{ action = "monitor", interval_ms = 3000 }}, {{ action = "monitor", interval_ms = 2900, role = "promoted" }}]
@@ -188,8 +199,12 @@ agent = {fence:?}
         let through = next.running().filter(|node| self.model.nodes[*node] == Power::Running);
         let through: Vec<usize> = through.collect();
         let through = through[self.number as usize % through.len()];
-        // A recovery may discard a change that only the others have.
-        let changes = self.model.can_commit() && next.can_commit() && !matches!(step, Step::Recover(_));
+        // A recovery may discard a change that only the others have, and a change ends a drill.
+        let changes = self.model.can_commit()
+            && next.can_commit()
+            && !matches!(step, Step::Recover(_) | Step::Drill(_));
+        let changes_hold = matches!(step, Step::Maintenance(_) | Step::Hold(_));
+        let (homes, began_ns) = (RESOURCES.map(|resource| self.holder(resource)), boottime_ns());
         match step {
             Step::Fill(node) => drop(self.fillers.insert(node, DiskFiller::start(&self.node(node)?)?)),
             Step::Free(node) => drop(self.fillers.remove(&node)),
@@ -200,13 +215,70 @@ agent = {fence:?}
             (self.carry_out(step), change.join().unwrap_or(false))
         });
         self.model = next;
-        if matches!(step, Step::Maintenance(_)) && !is_acknowledged {
+        if changes_hold && !is_acknowledged {
             wait("the change is committed", || Ok(self.change(&self.model, through)))?;
         }
-        self.acknowledged = if is_acknowledged { self.number } else { self.acknowledged };
-        let settled = done.and_then(|()| self.settle(&allowed));
+        self.acknowledged = if is_acknowledged || changes_hold { self.number } else { self.acknowledged };
+        let settled = done.and_then(|()| {
+            self.settle(&allowed)?;
+            if changes_hold {
+                // Only now is the change known to have reached every node.
+                self.settle(&allowed)?;
+                self.has_kept_address(began_ns)?;
+            }
+            self.has_kept_places(step, &allowed, &homes)
+        });
         ctx.step(&format!("{} {step:?}: {:.1?}", self.number, began.elapsed()));
         settled.with_context(|| format!("step {}, {step:?}, leading to {:?}", self.number, self.model))
+    }
+
+    /// The node that serves a resource, once the cluster has settled.
+    fn holder(&self, resource: &str) -> Option<String> {
+        match resource {
+            "db" => self.log.active.first().cloned(),
+            "pg" => self.log.promoted.first().cloned(),
+            _ => self.log.master.clone(),
+        }
+    }
+
+    fn has_kept_places(&self, step: Step, allowed: &Allowance, homes: &[Option<String>]) -> Result<()> {
+        for (resource, home) in RESOURCES.into_iter().zip(homes) {
+            let must_stay = allowed.protected.contains(&resource) || step == Step::Drill(resource);
+            let may_be_fenced = allowed.fenced.map(name) == *home;
+            let holder = self.holder(resource);
+            ensure!(
+                !must_stay || may_be_fenced || holder == *home,
+                "{resource} has moved from {home:?} to {holder:?}"
+            );
+        }
+        Ok(())
+    }
+
+    /// The address has no agent that could log a restart, and the client may miss one.
+    fn has_kept_address(&self, since_ns: u64) -> Result<()> {
+        let holder = self.lab.node(&self.holder("address").context("no node has the address")?)?;
+        for event in client(&holder)?.events(None, Some(200))? {
+            let is_stop = event.kind == "resource_stopped" && event.resource.as_deref() == Some("address");
+            let is_on_holder = event.node.as_deref() == Some(holder.name());
+            ensure!(!(is_stop && is_on_holder) || event.stamp_ns < since_ns, "needless: {}", event.message());
+        }
+        Ok(())
+    }
+
+    fn drill(&self, resource: &str) -> Result<()> {
+        let workers = self.model.running().filter(|node| !self.model.is_witness(*node));
+        let standbys: Vec<usize> =
+            workers.filter(|node| Some(name(*node)) != self.holder(resource)).collect();
+        let target = self.node(standbys[self.number as usize % standbys.len()])?;
+        ringbeat(&target, &format!("cluster drill {resource} --to {} --yes --timeout 40s", target.name()), 0)
+            .map(drop)
+    }
+
+    fn set_carriers(&self, is_up: bool) -> Result<()> {
+        for node in self.model.with_held_address() {
+            self.lab.set_service_carrier(&name(node), is_up)?;
+        }
+        Ok(())
     }
 
     fn carry_out(&self, step: Step) -> Result<()> {
@@ -235,7 +307,18 @@ agent = {fence:?}
                 self.lab.heal(None).map(drop)
             }
             Step::Reload => self.reload(),
-            Step::Maintenance(_) | Step::Fill(_) | Step::Free(_) => Ok(()),
+            Step::StopAndStart(node) => {
+                end(&self.node(node)?, Signal::TERM).and_then(|()| start(&self.node(node)?))
+            }
+            Step::CarrierLoss(ms) => {
+                self.set_carriers(false)?;
+                thread::sleep(Duration::from_millis(ms));
+                self.set_carriers(true)?;
+                thread::sleep(CARRIER_DELAY);
+                Ok(())
+            }
+            Step::Drill(resource) => self.drill(resource),
+            Step::Hold(_) | Step::Maintenance(_) | Step::Fill(_) | Step::Free(_) => Ok(()),
             Step::ReadOnly(node) => self.node(node)?.set_read_only(true),
             Step::Repair => self.model.read_only.map_or(Ok(()), |node| self.node(node)?.set_read_only(false)),
             Step::Recover(node) => {
@@ -306,11 +389,10 @@ agent = {fence:?}
             );
             self.model.nodes[node] = Power::Off;
         }
-        let needless = self
-            .log
-            .disturbances
-            .drain(..)
-            .find(|(node, _)| allowed.disturbed.iter().all(|it| name(*it) != *node));
+        let needless = self.log.disturbances.drain(..).find(|(node, line)| {
+            let is_protected = line.split(' ').any(|word| allowed.protected.contains(&word));
+            is_protected || allowed.disturbed.iter().all(|other| name(*other) != *node)
+        });
         needless.map_or(Ok(()), |(_, line)| Err(Broken(format!("needless: {line}")).into()))
     }
 

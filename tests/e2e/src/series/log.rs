@@ -20,7 +20,7 @@ pub(super) struct AgentLog {
     /// The last state that each node's notify script has seen.
     states: BTreeMap<String, String>,
     /// The node that has run MASTER last.
-    master: Option<String>,
+    pub(super) master: Option<String>,
     /// Each stop or demotion that the caller has yet to take, with its node.
     pub(super) disturbances: Vec<(String, String)>,
 }

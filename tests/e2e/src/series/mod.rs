@@ -15,10 +15,10 @@ use ringbeat_lab::bench::failover::series::Random;
 use self::{
     cluster::Cluster,
     model::{
-        Shape,
+        ClusterHold, Shape,
         Step::{
-            self, Blip, Crash, Fill, Free, Maintenance, PowerLoss, ReadOnly, Recover, Reload, Repair,
-            Restart, Start, Stop,
+            self, Blip, CarrierLoss, Crash, Drill, Fill, Free, Hold, Maintenance, PowerLoss, ReadOnly,
+            Recover, Reload, Repair, Restart, Start, Stop, StopAndStart,
         },
     },
 };
@@ -35,6 +35,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "series/witness", needs: ALL, timeout: SHORT, run: witness },
     Test { name: "series/three", needs: ALL, timeout: SHORT, run: three },
     Test { name: "series/full_disks", needs: ALL, timeout: SHORT, run: full_disks },
+    Test { name: "series/holds", needs: ALL, timeout: SHORT, run: holds },
     Test {
         name: "series/five",
         needs: ALL,
@@ -96,6 +97,13 @@ fn full_disks(ctx: &mut Ctx) -> Result<()> {
     let absent = [Fill(0), Fill(1), Fill(2), Restart(0), Reload, Stop(2), Restart(1), Start(2), PowerLoss(0)];
     let recovery = [Start(0), Recover(1), Restart(1), Start(0), Free(1), Start(2)];
     scripted(ctx, Shape::Three, &[&absent[..], &recovery].concat())
+}
+
+fn holds(ctx: &mut Ctx) -> Result<()> {
+    let maintenance =
+        [Hold(Some(ClusterHold::Maintenance)), StopAndStart(0), Restart(1), CarrierLoss(1100), Hold(None)];
+    let unmanaged = [Hold(Some(ClusterHold::Unmanaged("db"))), StopAndStart(1), Drill("address"), Hold(None)];
+    scripted(ctx, Shape::Three, &[&maintenance[..], &unmanaged].concat())
 }
 
 fn scripted(ctx: &Ctx, shape: Shape, steps: &[Step]) -> Result<()> {

@@ -15,6 +15,16 @@ pub(super) enum Shape {
     Five,
 }
 
+/// The primitives. `pg` is the one in the clone.
+pub(super) const RESOURCES: [&str; 3] = ["address", "db", "pg"];
+
+/// A hold that concerns all nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ClusterHold {
+    Maintenance,
+    Unmanaged(&'static str),
+}
+
 /// A step. Nodes are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -24,6 +34,14 @@ pub(super) enum Step {
     Reload,
     /// This node, or none, is in maintenance.
     Maintenance(Option<usize>),
+    /// This hold, or none, is in force.
+    Hold(Option<ClusterHold>),
+    /// The service interface has no carrier for so many ms, on each node where a hold covers the address.
+    CarrierLoss(u64),
+    /// A drill moves this resource to a standby, and back.
+    Drill(&'static str),
+    /// A clean shutdown of the daemon, and its start.
+    StopAndStart(usize),
     /// A clean shutdown of the daemon.
     Stop(usize),
     Start(usize),
@@ -56,6 +74,8 @@ pub(super) enum Power {
 pub(super) struct Allowance {
     /// The nodes on which a resource may be stopped or demoted.
     pub(super) disturbed: Vec<usize>,
+    /// The resources that must not be stopped, demoted or moved, even on those nodes.
+    pub(super) protected: Vec<&'static str>,
     /// The node that may be fenced, beside those that are off.
     pub(super) fenced: Option<usize>,
     /// The node with a read-only disk, if it may be left out of the view.
@@ -68,6 +88,7 @@ pub(super) struct Model {
     pub(super) shape: Shape,
     pub(super) nodes: Vec<Power>,
     pub(super) maintenance: Option<usize>,
+    pub(super) hold: Option<ClusterHold>,
     pub(super) read_only: Option<usize>,
     /// The nodes with full disks.
     full: BTreeSet<usize>,
@@ -86,6 +107,7 @@ impl Model {
             shape,
             nodes: vec![Power::Running; count],
             maintenance: None,
+            hold: None,
             read_only: None,
             full: BTreeSet::new(),
             survivor: None,
@@ -98,6 +120,22 @@ impl Model {
 
     pub(super) fn is_witness(&self, node: usize) -> bool {
         self.shape == Shape::Witness && node == 2
+    }
+
+    /// Whether a hold covers the resource on all nodes.
+    pub(super) fn is_held(&self, resource: &'static str) -> bool {
+        self.hold == Some(ClusterHold::Maintenance) || self.hold == Some(ClusterHold::Unmanaged(resource))
+    }
+
+    /// The running nodes on which a hold covers the address.
+    pub(super) fn with_held_address(&self) -> impl Iterator<Item = usize> {
+        self.running().filter(|node| self.is_held("address") || self.maintenance == Some(*node))
+    }
+
+    /// Whether a step may take a node away for good. A held resource would not fail over.
+    fn may_lose_node(&self, step: Step) -> bool {
+        matches!(step, Step::Stop(_) | Step::PowerLoss(_) | Step::Recover(_))
+            || self.may_fence(step).is_some()
     }
 
     const fn is_majority(&self, count: usize) -> bool {
@@ -125,6 +163,20 @@ impl Model {
                 next.maintenance = node;
                 let is_worker = node.is_none_or(|node| runs(node) && !self.is_witness(node));
                 self.can_commit() && is_worker && node.is_some() != self.maintenance.is_some()
+            }
+            Step::Hold(hold) => {
+                next.hold = hold;
+                self.can_commit() && hold.is_some() != self.hold.is_some()
+            }
+            Step::CarrierLoss(_) => self.with_held_address().next().is_some(),
+            Step::Drill(resource) => {
+                let has_standby = self.running().filter(|node| !self.is_witness(*node)).count() > 1;
+                let is_movable = !self.is_held(resource) && self.maintenance.is_none();
+                has_standby && is_movable && self.can_commit()
+            }
+            Step::StopAndStart(node) => {
+                let stopped = Self { hold: None, ..self.clone() }.after(Step::Stop(node));
+                stopped.is_some() && self.read_only.is_none()
             }
             Step::Stop(node) => {
                 next.nodes[node] = Power::Stopped;
@@ -161,7 +213,8 @@ impl Model {
         let serves = next.can_commit() || next.shape == Shape::Two && next.running().count() == 2;
         let can_spare =
             || self.may_leave_out(step).is_none_or(|it| next.after(Step::PowerLoss(it)).is_some());
-        (is_possible && has_worker && serves && can_spare()).then_some(next)
+        let may_lose_held = self.hold.is_some() && self.may_lose_node(step);
+        (is_possible && has_worker && !may_lose_held && serves && can_spare()).then_some(next)
     }
 
     /// A new daemon uses higher epochs. A node that cannot record them is left out, and then fenced like any lost node.
@@ -173,8 +226,17 @@ impl Model {
     pub(super) fn allowance(&self, step: Step) -> Allowance {
         Allowance {
             disturbed: self.may_disturb(step),
+            protected: RESOURCES.into_iter().filter(|resource| self.protects(step, resource)).collect(),
             fenced: self.may_fence(step),
             left_out: self.may_leave_out(step),
+        }
+    }
+
+    fn protects(&self, step: Step, resource: &'static str) -> bool {
+        match step {
+            Step::Hold(_) | Step::Maintenance(_) | Step::CarrierLoss(_) => true,
+            Step::Drill(moved) => moved != resource,
+            _ => self.is_held(resource),
         }
     }
 
@@ -183,7 +245,8 @@ impl Model {
         let is_needed =
             |node: usize| !self.is_majority(self.running().count() - 1) || self.survivor == Some(node);
         match step {
-            Step::Stop(node) if self.maintenance != Some(node) => vec![node],
+            Step::Drill(_) => self.running().collect(),
+            Step::Stop(node) | Step::StopAndStart(node) if self.maintenance != Some(node) => vec![node],
             Step::Crash(node) if is_needed(node) && self.shape != Shape::Two => self.running().collect(),
             Step::Recover(node) => vec![node],
             _ => Vec::new(),
@@ -192,7 +255,7 @@ impl Model {
 
     fn may_fence(&self, step: Step) -> Option<usize> {
         match step {
-            Step::Crash(node) => Some(node),
+            Step::Crash(node) if self.hold != Some(ClusterHold::Maintenance) => Some(node),
             // What it has left running is managed again, and out of reach.
             Step::Maintenance(None) => self.maintenance.filter(|node| self.nodes[*node] == Power::Stopped),
             _ => None,
@@ -202,7 +265,8 @@ impl Model {
     pub(super) fn choose(&self, random: &mut Random) -> Step {
         loop {
             let node = random.below(self.nodes.len() as u64) as usize;
-            let step = match random.below(46) {
+            let resource = RESOURCES[random.below(RESOURCES.len() as u64) as usize];
+            let step = match random.below(65) {
                 0..9 => Step::Restart(node),
                 9..11 => Step::Reload,
                 11..14 => Step::Maintenance(self.maintenance.is_none().then_some(node)),
@@ -216,6 +280,12 @@ impl Model {
                 37..39 => Step::Repair,
                 39..42 => Step::Fill(node),
                 42..45 => Step::Free(node),
+                45 => Step::Hold(Some(ClusterHold::Maintenance)),
+                46 => Step::Hold(Some(ClusterHold::Unmanaged(resource))),
+                47..53 => Step::Hold(None),
+                53..56 => Step::CarrierLoss(100 + random.below(1400)),
+                56..60 => Step::Drill(resource),
+                60..64 => Step::StopAndStart(node),
                 _ => Step::Recover(node),
             };
             if self.after(step).is_some() {
