@@ -133,12 +133,15 @@ fn unready_node(ctx: &mut Ctx) -> Result<()> {
         [resource.parameters]
         address = '{ADDRESS}/24'
         claim = ['/bin/sh', '-c', 'echo $RINGBEAT_NODE >>{claims:?}']
-        claim_check = ['/bin/sh', '-c', '[ ! -e /run/api ] || . /run/api; tail -1 {claims:?} | grep $RINGBEAT_NODE']",
+        claim_check = ['/bin/sh', '-c', '[ ! -e /run/api ] || . /run/api; touch /run/asked; tail -1 {claims:?} | grep $RINGBEAT_NODE']",
         fence.agent()
     );
     apply(&n1, &text)?;
     let claimed = || std::fs::read_to_string(&claims).unwrap_or_default().replace('\n', " ");
     wait("n2 has claimed the address", || Ok(claimed() == "n2 "))?;
+    for node in ["n1", "n3"] {
+        wait("the first periodic check has passed", || Ok(run(&lab, node, "ls /run/asked").is_ok()))?;
+    }
     let drill = |options: &str, words: &str| {
         ctx.step(&expect(&lab, "n1", &format!("ringbeat cluster drill --yes {options}"), 5, words)?);
         anyhow::Ok(())
@@ -152,8 +155,7 @@ fn unready_node(ctx: &mut Ctx) -> Result<()> {
     for node in ["n1", "n3"] {
         run(&lab, node, "echo exit 2 >/run/api")?;
     }
-    // The forecast refuses it first if the periodic checks have noticed.
-    expect(&lab, "n1", "! ringbeat cluster drill --yes --fence n2", 0, "`claim_check` fails")?;
+    drill("--fence n2", "`claim_check` fails")?;
     ensure!(claimed() == "n2 " && !fence.wants("n2"), "the address has moved: {}", claimed());
 
     run(&lab, "n1", "rm /run/api")?;

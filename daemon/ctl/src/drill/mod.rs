@@ -19,6 +19,7 @@ use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, OperationKind, StoredOperation};
 use ringbeat_core::policy::scene::holders;
+use ringbeat_core::policy::signal::SignalKind;
 use serde::Serialize;
 
 use self::step::{DrillStep, StepResult};
@@ -147,7 +148,14 @@ fn plan(
                 step.destinations = readiness::destinations(&operation, desired, status);
                 (step.homes, step.arriving) = (operation.homes, operation.running);
             }
-            Err(RefusalReason::NotMovable(name, why)) => step.skip(format!("{name}: {why}")),
+            Err(RefusalReason::NotMovable(name, why)) => {
+                let claim_error = SignalKind::ClaimError.about(&name);
+                step.is_unready = status
+                    .nodes
+                    .iter()
+                    .any(|target| target.name == *node && target.signal(&claim_error).is_some());
+                step.skip(format!("{name}: {why}"));
+            }
             Err(other) => step.skip(format!("{other:?}")),
         }
         step
