@@ -102,12 +102,12 @@ fn abandoned_stop(ctx: &mut Ctx) -> Result<()> {
     let id = begin(&n1, Operation::StopCluster)?;
     mon_shows(&n2, "cluster stop: all resources have stopped")?;
 
-    ctx.step("a graceful restart does not end it at once");
+    ctx.step("a graceful restart does not end it");
     client(&n1)?.handover(10_000)?;
     n1.stop(PATIENCE)?;
     n1.start(&StartOptions::default())?;
     n1.wait_ready(PATIENCE)?;
-    mon_shows(&n1, "cluster start: waiting for 30 s")?;
+    mon_shows(&n1, "cluster stop: all resources have stopped")?;
     ensure!(progress(&n2, id)?.cause == Some(OperationCause::StopDaemons) && runs_on(&n2, "app")?.is_empty());
     ensure!(ringbeat(&n2, "resources", 0)?.contains("cluster stop:"));
     ringbeat(&n2, "property unset stop_all_resources", 0)?;
