@@ -1,4 +1,4 @@
-//! The encodings of releases up to 0.3.0. Only this module recognises a request or a state by its text.
+//! The encodings of releases up to 0.3.0. Only this module recognises their requests and states by the text.
 //!
 //! Those releases send every request for the members as a configuration to validate. They stop a cluster by setting
 //! `stop_all_resources` with a certain reason.

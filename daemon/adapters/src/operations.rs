@@ -340,7 +340,7 @@ fn failure(reason: FailureReason) -> Wording {
         FailureReason::Superseded => (Cause::Superseded, "the cluster was started again", ""),
         FailureReason::Cancelled => (
             Cause::Cancelled,
-            "cancelled, because it was stored too late or a node of an older release has joined",
+            "cancelled, because it was stored too late, a later command has overruled it, or a node of an older release has joined",
             "run the command again",
         ),
         FailureReason::NotServing => (

@@ -9,8 +9,8 @@
 //!
 //! A migration phase holds resources by these same marks. A drill yields to later commands in `node::admin::precedence`.
 
+use core::net::IpAddr;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use super::board::{Board, Cause, Host, HostId, Reason, Record, Unit, UnitId};
 use super::desired::{Action, Kind, Meta, MultipleActive, NoQuorumPolicy, OnFail, Role};

@@ -19,7 +19,6 @@ use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, OperationKind, StoredOperation};
 use ringbeat_core::policy::scene::holders;
-use ringbeat_core::policy::signal::SignalKind;
 use serde::Serialize;
 
 use self::step::{DrillStep, StepResult};
@@ -149,11 +148,8 @@ fn plan(
                 (step.homes, step.arriving) = (operation.homes, operation.running);
             }
             Err(RefusalReason::NotMovable(name, why)) => {
-                let claim_error = SignalKind::ClaimError.about(&name);
-                step.is_unready = status
-                    .nodes
-                    .iter()
-                    .any(|target| target.name == *node && target.signal(&claim_error).is_some());
+                step.is_unready =
+                    status.nodes.iter().any(|target| target.name == *node && target.has_claim_error());
                 step.skip(format!("{name}: {why}"));
             }
             Err(other) => step.skip(format!("{other:?}")),

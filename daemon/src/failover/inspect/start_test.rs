@@ -66,11 +66,15 @@ impl StartTests {
 fn run(desired: &Desired, names: &BTreeSet<String>, own: &str, host: &Host) -> BTreeMap<String, String> {
     let mut found: BTreeMap<String, String> = obstacles(desired, own, host);
     found.retain(|name, _| names.contains(name));
+    // One call for each provider leaves its rate limit to the claims.
+    let mut answers: BTreeMap<Option<String>, Result<(), String>> = BTreeMap::new();
     for resource in desired.resources.iter().filter(|resource| names.contains(&resource.name)) {
         let whole = desired.whole(resource);
         if !found.contains_key(&resource.name)
             && let Some((address, claim)) = whole.address().zip(whole.claim())
-            && let Err(why) = ask_provider(&claim, address, own)
+            && let Err(why) = answers
+                .entry(claim.command.first().cloned())
+                .or_insert_with(|| ask_provider(&claim, address, own))
         {
             found.insert(resource.name.clone(), format!("`claim_check` fails: {why}"));
         }

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::failover::Key;
-use crate::failover::message::Order;
+use crate::failover::message::{Key, Order};
 use crate::policy::plan::{Plan, Task};
 
 /// An action is dispatched so many times without a pause.
