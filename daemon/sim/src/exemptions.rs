@@ -46,12 +46,12 @@ exemptions! {
     EitherEnd: "Either end of a broken link",
     /// A daemon is stalled or restarting, and its kernel answers for it, so no view can change.
     StalledDaemon: "Stalled or restarting daemon",
-    /// The predecessor of a group's member became unmanaged while it was starting, or an unmanaged resource holds another's address.
+    /// A resource needs a held one, has to run with it, or has its address.
     UnmanagedMember: "Unmanaged resources",
     /// Members differ in what is no message: quorum, the survivor's role and what their clocks decide. A new daemon
     /// differs in more until its configuration is confirmed.
     LocalStatus: "Status of each node",
-    /// A new daemon loses its lease, or is shut down, before it has probed its resources.
+    /// A new daemon loses its lease before it has probed its resources, or is shut down without a configuration.
     Unprobed: "Before the first probe",
     /// A node has been absent since the others started, and may be booting.
     LateNode: "Late node",

@@ -6,7 +6,7 @@
 
 use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
 use super::desired::{Action, MultipleActive, OrderKind, Role};
-use super::status::Changed;
+use super::status::{Changed, Instance};
 use super::turn::Turn;
 
 /// What becomes of one single.
@@ -174,6 +174,19 @@ impl Board<'_> {
         (self.rests(unit, course) || is_left) && promoted && course.role >= role
     }
 
+    /// A hold or a grace period has begun during its start, so the plan has no step that its dependents could wait for.
+    fn is_left_starting(&self, single: UnitId) -> bool {
+        let unit = &self.units[single];
+        let is_starting = |instance: &Instance| {
+            instance.in_flight == Some(Action::Start) || unit.waiting && instance.failed.is_some()
+        };
+        !unit.managed
+            && unit
+                .active
+                .iter()
+                .any(|host| self.is_here(*host) && self.record(single, *host).is_some_and(is_starting))
+    }
+
     /// Lets a turn bar and restart what waits; says whether something changed.
     fn apply_turn(&self, turn: &Turn, courses: &mut [Course]) -> bool {
         let raising = |action: Action| matches!(action, Action::Start | Action::Promote);
@@ -188,7 +201,9 @@ impl Board<'_> {
         let is_missing = |first: &UnitId| possible || !self.reaches(*first, &courses[*first], role);
         let first = turn.firsts.iter().flatten().copied().find(is_missing).or(Some(turn.subject));
         // What runs may go on beside a blocked resource, but nothing starts on top of one.
-        let is_blocked = |first: &UnitId| self.units[*first].stuck && self.units[*first].blocked.is_some();
+        let is_blocked = |first: &UnitId| {
+            self.units[*first].stuck && self.units[*first].blocked.is_some() || self.is_left_starting(*first)
+        };
         let sound = turn.firsts.iter().filter(whole).filter(|set| !set.iter().any(is_blocked));
         let blocked = if sound.count() < turn.needed {
             turn.firsts.iter().flatten().copied().find(is_blocked)
@@ -347,6 +362,17 @@ impl Board<'_> {
                         .filter(|it| courses[*it].host.is_some() && courses[*it].role >= role);
                     let (stay, come): (Vec<UnitId>, Vec<UnitId>) =
                         all.partition(|it| !self.units[*it].managed || self.stays(*it, &courses[*it], role));
+                    let is_in_doubt = |single: &UnitId| {
+                        let unit = &self.units[*single];
+                        unit.role != Role::Promoted
+                            && unit.active.iter().any(|host| {
+                                self.record(*single, *host)
+                                    .is_some_and(|instance| instance.role == Role::Promoted)
+                            })
+                    };
+                    // A held instance that may be promoted demotes no other, but none is promoted beside it.
+                    let most: usize =
+                        if role == Role::Promoted && same.iter().any(is_in_doubt) { 0 } else { most };
                     for surplus in come.into_iter().skip(most.saturating_sub(stay.len())) {
                         changed |= bar(&mut courses[surplus], stay.first().copied(), role == Role::Promoted);
                     }

@@ -504,7 +504,7 @@ impl World {
             self.facts.episode.interrupted |=
                 self.slots(|it| self.nodes.get(usize::from(it)).is_some_and(|it| it.daemon.is_drained));
             (0..self.plan.nodes).for_each(|peer| self.facts.network.hear_anew(slot, peer, self.now_ns));
-            if self.pair().is_some() && found != Found::Nothing {
+            if self.pair().is_some() && self.now_ns > super::BEGIN_NS {
                 // The peer can no longer prove that the former daemon has ended, and has yet to accept this one.
                 self.facts.episode.cut |= self.slots(|peer| {
                     peer != slot && self.nodes[usize::from(peer)].membership().installed().view.has(slot)

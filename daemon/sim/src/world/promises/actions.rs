@@ -7,6 +7,7 @@ use ringbeat_core::policy::plan::Task;
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::World;
+use crate::world::facts::holds::is_marked;
 use crate::world::plan::MS;
 
 /// A member of a group never starts while the one before it is still starting, or has failed to.
@@ -20,10 +21,12 @@ pub(crate) fn out_of_turn(world: &World, slot: u8, act: &Act) -> Option<Broken> 
     let mut pairs = desired.groups.iter().flat_map(|group| group.members.windows(2));
     let first = &pairs.find(|pair| pair[1] == act.key.resource)?[0];
     let is_unmanaged =
-        desired.resources.iter().any(|it| it.name == *first && it.meta.is_managed == Some(false));
+        desired.resources.iter().any(|resource| resource.name == *first && is_marked(desired, resource));
     let process = world.upper.machines[usize::from(slot)].agents.running.get(&Key::of(first))?;
-    (!process.is_up && !Exemption::UnmanagedMember.excuses(is_unmanaged))
-        .then(|| ("in_turn", format!("{slot} begins to start {} before {first} is up", act.key.resource)))
+    (!process.is_up
+        && !Exemption::UnmanagedMember
+            .excuses(is_unmanaged && world.facts.failures.ban(desired, &[first.as_str()].into(), slot)))
+    .then(|| ("in_turn", format!("{slot} begins to start {} before {first} is up", act.key.resource)))
 }
 
 /// A start that was refused before it did anything is not followed by a stop. That would be refused too, and get the node fenced.
