@@ -43,9 +43,9 @@ fn has_late_node(world: &World) -> bool {
         world.facts.desired().is_some_and(|it| it.cluster.stonith_enabled && it.cluster.grace_period_ms != 0);
     let is_unseen = |slot: u8| world.logs.iter().all(|it| it.slot != slot || it.installed.is_empty());
     waits
-        && world.facts.partitions.iter().any(|it| {
-            (it.members & !restarted == 0 || world.slots(is_unseen) != 0)
-                && it.members != world.slots(|_| true)
+        && world.facts.partitions.iter().any(|partition| {
+            let members: u64 = partition.members & !world.starved();
+            (members & !restarted == 0 || world.slots(is_unseen) != 0) && members != world.slots(|_| true)
         })
 }
 
