@@ -1,5 +1,6 @@
 //! Long histories with resources: they run or do not, devices fence nodes, fail or lie, and disks lose what they had.
 
+mod bursts;
 mod coordinator;
 mod devices;
 mod gateways;
