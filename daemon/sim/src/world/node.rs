@@ -510,6 +510,7 @@ impl World {
                     peer != slot && self.nodes[usize::from(peer)].membership().installed().view.has(slot)
                 });
             }
+            self.facts.seen[usize::from(slot)] = 0;
             self.facts.pair.current &= !(1 << slot);
             self.facts.episode.dead |= u64::from(found == Found::Pins) << slot;
             self.after(MS, Event::Tick { slot, boot });

@@ -48,6 +48,8 @@ pub(crate) struct Facts {
     pub(crate) rested_ns: u64,
     /// When each node's daemon last started, other than by a graceful restart.
     pub(crate) started_ns: Vec<u64>,
+    /// The nodes with which each has exchanged reports since.
+    pub(crate) seen: Vec<u64>,
     /// When each node's disk last took all writes.
     pub(crate) written_ns: Vec<u64>,
     /// When the service interface of each node last lost its carrier, or got it back.
@@ -70,6 +72,7 @@ impl Facts {
             changed_version: Place::NONE,
             operations: Vec::new(),
             watched: 0,
+            seen: vec![0; nodes],
             rested_ns: 0,
             changed_ns: super::BEGIN_NS,
             started_ns: vec![super::BEGIN_NS; nodes],
@@ -118,6 +121,12 @@ impl World {
         }
         self.observe_network();
         if self.upper.story.has_resources() {
+            for (seen, node) in self.facts.seen.iter_mut().zip(&self.nodes) {
+                let controller = node.daemon.failover.controller();
+                if controller.machine().member().has_all_reports() {
+                    *seen |= controller.view().members;
+                }
+            }
             self.observe_pair();
             self.facts.partitions = partitions::find(self);
             self.observe_episode();

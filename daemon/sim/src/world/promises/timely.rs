@@ -41,11 +41,12 @@ fn has_late_node(world: &World) -> bool {
     let restarted = world.slots(|slot| world.facts.started_ns[usize::from(slot)] != BEGIN_NS);
     let waits =
         world.facts.desired().is_some_and(|it| it.cluster.stonith_enabled && it.cluster.grace_period_ms != 0);
-    let is_unseen = |slot: u8| world.logs.iter().all(|it| it.slot != slot || it.installed.is_empty());
     waits
         && world.facts.partitions.iter().any(|partition| {
             let members: u64 = partition.members & !world.starved();
-            (members & !restarted == 0 || world.slots(is_unseen) != 0) && members != world.slots(|_| true)
+            let seen: u64 =
+                bits(members).fold(members, |all, slot| all | world.facts.seen[usize::from(slot)]);
+            (members & !restarted == 0 || seen != world.slots(|_| true)) && members != world.slots(|_| true)
         })
 }
 
