@@ -9,7 +9,7 @@ fn is_gated(unit: &Unit) -> bool {
 }
 
 impl Board<'_> {
-    /// No plan stops a resource that is unmanaged or blocked, so the others could not be reached on such a node.
+    /// No plan stops a resource that is blocked, or held and no leftover, so the others could not be reached on such a node.
     pub(super) fn avoid_shut_gates(&mut self) {
         let is_doubled = |unit: &&Unit| {
             is_gated(unit)
@@ -30,12 +30,12 @@ mod tests {
     use crate::policy::plan::Task;
 
     #[test]
-    fn nothing_starts_behind_a_gate_that_an_unmanaged_double_keeps_shut() {
+    fn nothing_starts_behind_a_gate_that_a_blocked_double_keeps_shut() {
         let desired = "location = [{ name = 'home', resource = 'new', node = 'a', score = 100 }]
             [[resource]]
             name = 'old'
             kind = 'service'
-            meta.is_managed = false
+            meta.multiple_active = 'block'
             operations = [{ action = 'monitor', interval_ms = 1000 }]
             [[resource]]
             name = 'new'

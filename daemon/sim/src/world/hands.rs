@@ -195,8 +195,12 @@ impl World {
                     if act.task == Task::Probe {
                         let now_ns = self.now_ns;
                         let daemon = self.daemon(slot);
+                        // The probe of a shutdown does not wait for the source.
+                        let step: u8 = u8::from(
+                            !daemon.is_leaving || daemon.arrivals.get(&act.key.resource) != Some(&1),
+                        );
                         let missing: &mut u8 = daemon.arrivals.entry(act.key.resource.clone()).or_default();
-                        *missing = missing.saturating_sub(1);
+                        *missing = missing.saturating_sub(step);
                         if *missing == 0 {
                             daemon.probed_ns.entry(act.key.resource.clone()).or_insert(now_ns);
                         }

@@ -48,7 +48,7 @@ mod tests {
                  group = [{{ name = 'both', members = ['one', 'two'], meta = {{ failback_delay_ms = 10000 }} }}]
                  location = [{{ name = 'there', {location} }}]"
             ));
-            let plan = timers.plan(&desired.expect("valid input"), &status, at_s * 1_000_000_000);
+            let plan = timers.plan(&desired.expect("valid input"), &status, Mutation::None, at_s * 1_000_000_000);
             timers.follow(&plan, at_s * 1_000_000_000);
             plan.placements.into_iter().map(|it| it.node.expect("a node"))
         });

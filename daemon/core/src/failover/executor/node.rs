@@ -159,7 +159,8 @@ impl Executor {
     }
 
     pub(super) fn leave(&mut self, context: &NodeContext) {
-        let news: Vec<Update> = self.own.mark_leaving();
+        let has_absent_node: bool = context.resource_nodes().any(|(slot, _)| !context.view.has(slot));
+        let news: Vec<Update> = self.own.mark_leaving(has_absent_node);
         self.tell_news(news);
         self.own.traits.is_leaving = true;
         self.tell_traits();

@@ -7,7 +7,7 @@ pub(crate) enum Staleness {
     PeerMaintenance,
     /// The resource was unmanaged, in maintenance or not configured.
     Unmanaged,
-    /// One of those, on a node that shuts down and cannot be probed later.
+    /// One of those, or a possible live migration, on a node that shuts down and cannot be probed later.
     Leaving,
     /// `resource refresh`, or another agent. What the probe finds running counts as started with the present parameters.
     Refresh,

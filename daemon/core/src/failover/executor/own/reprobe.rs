@@ -31,8 +31,12 @@ impl Own {
         })
     }
 
-    pub(in crate::failover::executor) fn mark_leaving(&mut self) -> Vec<Update> {
-        self.mark(|_, record| (record.stale.is_some() && !record.is_active()).then_some(Staleness::Leaving))
+    /// While a possible source is absent, the coordinator asks for no final probe of a migration.
+    pub(in crate::failover::executor) fn mark_leaving(&mut self, has_absent_node: bool) -> Vec<Update> {
+        self.mark(|_, record| {
+            ((record.stale.is_some() || record.may_arrive && has_absent_node) && !record.is_active())
+                .then_some(Staleness::Leaving)
+        })
     }
 
     pub(in crate::failover::executor) fn mark_refreshed(&mut self, refresh: &Refresh) -> Vec<Update> {
