@@ -341,4 +341,6 @@ pub enum Mutation {
     ArrivalIgnored,
     /// A node that is left out of a view during its graceful restart is fenced.
     RestartingFenced,
+    /// One long absence uses up all grace periods of a node that is lost again soon.
+    LongAbsenceFlaps,
 }

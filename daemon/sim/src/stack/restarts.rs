@@ -110,6 +110,22 @@ fn interrupted(number: u64) -> Seed {
     seed.with([outage])
 }
 
+/// A node returns after many grace periods, takes its resource back, and at once loses its links for a moment.
+fn blip_after_boot(number: u64) -> Seed {
+    let home = "[[location]]\nname = 'home'\nresource = 'r0'\nnode = 'n2'\nscore = 100\n";
+    let mut seed = Seed::quiet(number, 3, &format!("{FENCED}{home}"))
+        .edit(0, |desired| desired.cluster.grace_period_ms = 600);
+    seed.story.deeds.push((1000 * MS, Deed::Leave(2)));
+    seed.story.steady = Some((9650 * MS, Steady::Resources));
+    seed.plan.trouble_ns = 11_000 * MS;
+    seed.with([(1000, 8000, Fault::DiskHangs(2)), (9700, 150, Fault::Parted(0b100))])
+}
+
+#[test]
+fn a_node_has_its_grace_period_right_after_a_long_absence() {
+    holds(40, blip_after_boot);
+}
+
 #[test]
 fn a_restarting_node_is_not_fenced() {
     holds(200, interrupted);
@@ -136,6 +152,7 @@ caught! {
     scores_forgotten: undisturbed by ScoresForgotten in graceful;
     checks_forgotten: undisturbed by ChecksForgotten in graceful;
     restarting_fenced: needless_fencing by RestartingFenced in interrupted;
+    long_absence_flaps: undisturbed by LongAbsenceFlaps in blip_after_boot;
     hold_kept: prompt_stop by HoldKept in refused;
     absence_forgotten: left_cleanly by AbsenceForgotten in absent;
     known_view_doubted: left_cleanly by KnownViewDoubted in unrecorded;

@@ -14,7 +14,7 @@ use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Fact, GRACE, Reading};
 use crate::mutation::Mutation;
-use crate::policy::desired::NoQuorumPolicy;
+use crate::policy::desired::{NoQuorumPolicy, Properties};
 use crate::policy::status::{NodeState, Status};
 use crate::policy::{BOOT_WAIT_MS, REJOIN_MS};
 
@@ -65,6 +65,13 @@ impl Clock {
             self.reading.total_ns = 0;
         }
         true
+    }
+
+    /// One long absence, such as a reboot, does not make a node flapping.
+    fn limit_absence(&mut self, longest_ns: u64, now_ns: u64) {
+        self.pause(now_ns);
+        let surplus_ns: u64 = self.reading.current_ns.saturating_sub(longest_ns);
+        self.reading.total_ns = self.reading.total_ns.saturating_sub(surplus_ns);
     }
 
     fn come_back(&mut self, view: View, now_ns: u64) {
@@ -123,11 +130,18 @@ impl Absences {
             all.members.clear();
         }
         all.has_old_member = context.protocol < GRACE || all.has_old_member && !context.quorate;
+        let grace_ms: u64 = context.catalogue.as_ref().map_or_else(
+            || Properties::default().grace_period_ms,
+            |known| known.desired.cluster.grace_period_ms,
+        );
         all.peers.retain(|slot, _| context.config.peers.contains_key(slot));
         for slot in context.config.peers.keys().filter(|slot| **slot != context.config.own) {
             let clock = all.peers.entry(*slot).or_default();
             if view.has(*slot) {
                 all.returned |= u64::from(clock.is_running) << slot;
+                if context.mutation != Mutation::LongAbsenceFlaps {
+                    clock.limit_absence(grace_ms.saturating_mul(MS), now_ns);
+                }
                 clock.come_back(view, now_ns);
             } else if !may_act {
                 clock.pause(now_ns);
