@@ -96,7 +96,8 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let is_commanded: bool = names.iter().any(|name| changes.resources.contains(*name))
         || changes.emptied >> slot & 1 == 1
         || names.len() > 1 && changes.emptied & hosts != 0
-        || changes.shifts_load && (is_loose || may_be_displaced);
+        || changes.shifts_load
+            && (is_loose || desired.cluster.placement_strategy != PlacementStrategy::Default);
     // The loss of these nodes may move it.
     let is_moved_by = |nodes: u64| nodes != 0 && is_loose || names.len() > 1 && nodes & hosts != 0;
     let is_needed = is_commanded
