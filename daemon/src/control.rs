@@ -53,8 +53,8 @@ pub enum Reply {
     Status(Box<Status>),
     /// To `link`.
     Links(Vec<DetailedLinkReport>),
-    /// To `peers`.
-    Peers(Vec<PeerReport>),
+    /// To `peers`, with the names of those that have shut down and still count as heard.
+    Peers(Vec<PeerReport>, Vec<String>),
     /// To `stats`.
     Stats(Box<Stats>),
     /// To `snapshot`: the main loop's part of it.
@@ -119,9 +119,9 @@ impl ControlHandle {
         if let Reply::Quorum(quorum) = self.ask(Request::Quorum).await { Some(*quorum) } else { None }
     }
 
-    /// The nodes; none if the main loop does not answer.
-    pub async fn peers(&self) -> Vec<PeerReport> {
-        peers(&self.door).await
+    /// The nodes that have shut down and still count as heard; none if the main loop does not answer.
+    pub async fn departing_nodes(&self) -> Vec<String> {
+        departing_nodes(&self.door).await
     }
 
     /// The main loop's operations that are under way.
@@ -303,7 +303,7 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
                     if let AdminAction::Check { operation } | AdminAction::Begin { operation, .. } = &action
                         && matches!(operation, Operation::Recover { .. })
                     {
-                        departures::wait(None, DEPARTURE_TIMEOUT, || peers(door)).await;
+                        departures::wait(None, DEPARTURE_TIMEOUT, || departing_nodes(door)).await;
                     }
                     write(stream, &Response::from(door.failover.admin(action).await)).await?;
                     continue;
@@ -312,7 +312,7 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
                 Err(error) => Err(error),
             };
             if let Ok(Request::Fence { node, confirmed: true, .. }) = &request {
-                departures::wait(Some(node), DEPARTURE_TIMEOUT, || peers(door)).await;
+                departures::wait(Some(node), DEPARTURE_TIMEOUT, || departing_nodes(door)).await;
             }
             match request {
                 Err(error) => write(stream, &Response::<()>::Error(error)).await?,
@@ -415,8 +415,8 @@ async fn ask(door: &Door, request: Request) -> Reply {
     }
 }
 
-async fn peers(door: &Door) -> Vec<PeerReport> {
-    if let Reply::Peers(peers) = ask(door, Request::Peers).await { peers } else { Vec::new() }
+async fn departing_nodes(door: &Door) -> Vec<String> {
+    if let Reply::Peers(_, departing) = ask(door, Request::Peers).await { departing } else { Vec::new() }
 }
 
 async fn reload(door: &Door, dry_run: bool) -> Result<ReloadReport, ErrorReply> {
@@ -455,7 +455,7 @@ async fn answer(stream: &mut ClientStream, reply: Reply) -> io::Result<()> {
     match reply {
         Reply::Status(value) => write(stream, &Response::Ok(value)).await,
         Reply::Links(value) => write(stream, &Response::Ok(value)).await,
-        Reply::Peers(value) => write(stream, &Response::Ok(value)).await,
+        Reply::Peers(value, _) => write(stream, &Response::Ok(value)).await,
         Reply::Stats(value) => write(stream, &Response::Ok(value)).await,
         Reply::Sample(_) => Err(io::Error::other("a sample is only for the snapshot publisher")),
         Reply::Handover(value) => write(stream, &Response::Ok(value)).await,

@@ -23,7 +23,7 @@ pub(super) async fn run(
         let text = "this node has not joined a cluster yet; `ringbeat status` names the nodes or the step that it waits for";
         return Err((CommandError::Refused, text.to_owned()));
     }
-    crate::departures::wait(None, DEPARTURE_TIMEOUT, || control.peers()).await;
+    crate::departures::wait(None, DEPARTURE_TIMEOUT, || control.departing_nodes()).await;
     let by = Requester { author: "corosync client".to_owned(), reason: reason.to_owned() };
     let (mut id, deadline) = (None, Instant::now() + SETTLE_TIMEOUT);
     loop {

@@ -46,7 +46,10 @@ pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>
         Request::Link => Reply::Links(
             links(runtime).into_iter().zip(&runtime.links.all).map(|(it, view)| view.detailed(it)).collect(),
         ),
-        Request::Peers => Reply::Peers(peers(runtime)),
+        Request::Peers => {
+            let departing = runtime.supervisor.departing_nodes().map(|slot| name(runtime, slot));
+            Reply::Peers(peers(runtime), departing.collect())
+        }
         Request::Stats => Reply::Stats(Box::new(stats(runtime))),
         Request::Events { .. } | Request::EventLog => {
             Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not keep events"))

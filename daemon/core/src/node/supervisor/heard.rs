@@ -6,6 +6,16 @@ use crate::node::messages::ToController;
 use crate::slots::bits;
 
 impl Supervisor {
+    /// The nodes that have announced their shutdown, and that the controller still counts as running.
+    pub fn departing_nodes(&self) -> impl Iterator<Item = u8> {
+        let [machines, ..] = self.reported.running;
+        self.peers().filter(move |slot| match self.detector.peer_state(*slot) {
+            PeerState::Leaving => true,
+            PeerState::Left => machines >> slot & 1 == 1,
+            _ => false,
+        })
+    }
+
     /// A stalled or dead daemon is not in the row, but its machine is on.
     pub(super) fn report_running(&mut self) {
         let daemons: u64 = self.membership.heard_by_members();
