@@ -359,7 +359,8 @@ fn others(
 ) -> Option<Others> {
     let (programs, pins) = (plane.gates()?.programs().ok()?, pins.filter(|_| !config.own().witness())?);
     let own = config.services().iter().filter_map(|service| service.interface().map(str::to_owned)).collect();
-    let started = Others::start(programs, pins, own, !config.services().is_empty(), wake);
+    let services: Arc<ServiceCgroups> = Arc::clone(&plane.gates()?.service_cgroups);
+    let started = Others::start(programs, services, pins, own, !config.services().is_empty(), wake);
     let started = started.map_err(|error| format!("cannot start the gate thread: {error}"));
     support.note(Feature::AddressGate, started.as_ref().map_err(String::clone));
     started.ok()
@@ -388,7 +389,9 @@ fn homes(config: &Config, plane: &mut Plane, others: Option<&Others>, support: &
     }
     let tree = Tree::find(&cgroup_name(config)).map_err(|error| chain(&error));
     let mut tree = tree.map(|it| it.with_id_folder(RuntimeFile::Cgroups.beside(config.cluster().control())));
-    if let (Ok(tree), Some(gates)) = (&mut tree, plane.gates()) {
+    if let (Ok(tree), Some(gates)) = (&mut tree, plane.gates())
+        && others.is_some()
+    {
         tree.set_observer(Arc::<ServiceCgroups>::clone(&gates.service_cgroups));
     }
     // If systemd has removed the old cgroup, its sockets lose their gate in the next step.

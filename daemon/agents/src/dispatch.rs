@@ -319,7 +319,12 @@ impl Desk {
         };
         let done = async {
             match order.action {
-                Action::Start => keeper.start(order.timeout).await,
+                Action::Start => {
+                    if order.is_gated {
+                        lane.home.orphans.await_observer().await;
+                    }
+                    keeper.start(order.timeout).await
+                }
                 Action::Stop => {
                     let stopped = keeper.stop(order.timeout / 2).await;
                     // With SIGKILL pending they never run again, and a start here fails until they have ended.

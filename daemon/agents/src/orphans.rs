@@ -34,6 +34,8 @@ const CLOSED: u32 = 1 << 4 | 1 << 5 | 1 << 9 | 1 << 11;
 
 /// Learns the cgroup ids of lease-protected services.
 pub trait CgroupObserver: fmt::Debug + Send + Sync {
+    /// False until queued packets can be dropped. Starts wait for that.
+    fn is_ready(&self) -> bool;
     /// A service runs in this cgroup, or is about to.
     fn in_use(&self, id: u64);
     /// The service has stopped, and no more packets of this cgroup may leave the node.
@@ -52,6 +54,13 @@ impl Orphans {
     /// Begins with the cgroups that an earlier daemon has listed in this file.
     pub(crate) fn new(file: Option<PathBuf>, observer: Option<Arc<dyn CgroupObserver>>) -> Self {
         Self { lives: RefCell::new(file.as_deref().and_then(read).unwrap_or_default()), file, observer }
+    }
+
+    /// Returns once the packets that a service leaves behind can be dropped.
+    pub(crate) async fn await_observer(&self) {
+        while self.observer.as_ref().is_some_and(|observer| !observer.is_ready()) {
+            sleep(LOOK).await;
+        }
     }
 
     /// The service runs in this cgroup, or has.

@@ -20,6 +20,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use super::gates::GatePrograms;
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT};
 use super::pins::Pins;
+use super::service_cgroups::ServiceCgroups;
 use crate::carrier;
 use crate::netlink::{GROUP_LINK, GROUP_TC, Subscription};
 use crate::sys::clock::timespec;
@@ -71,14 +72,21 @@ impl Others {
     /// is asked for. News writes `wake`.
     pub fn start(
         programs: Arc<GatePrograms>,
+        services: Arc<ServiceCgroups>,
         pins: &Pins,
         own: Vec<String>,
         begins: bool,
         wake: &Wake,
     ) -> std::io::Result<Self> {
         let groups = if programs.need_filters() { GROUP_LINK | GROUP_TC } else { GROUP_LINK };
-        let mut keeper =
-            Keeper { programs, pins: pins.clone(), own, gated: BTreeSet::new(), asked: BTreeMap::new() };
+        let mut keeper = Keeper {
+            programs,
+            services,
+            pins: pins.clone(),
+            own,
+            gated: BTreeSet::new(),
+            asked: BTreeMap::new(),
+        };
         // Before the first pass, so that nothing which comes after it is missed.
         let notes = Subscription::new(groups).ok();
         let fault = if begins { keeper.pass().err() } else { None };
@@ -158,6 +166,7 @@ impl Line {
 
 struct Keeper {
     programs: Arc<GatePrograms>,
+    services: Arc<ServiceCgroups>,
     pins: Pins,
     own: Vec<String>,
     /// The interfaces, by number, that have the gate for what this node itself sends.
@@ -186,6 +195,7 @@ impl Keeper {
                 continue;
             }
             let fault = self.pass().err();
+            self.services.set_interfaces_gated();
             if self.pins.hold_open().is_err() {
                 // The daemon is stopping.
                 return;

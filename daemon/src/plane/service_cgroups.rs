@@ -1,7 +1,7 @@
 //! The cgroups by which the gates on interfaces recognise the queued packets of services. See `ebpf/src/service_queue.rs`.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use aya::maps::{HashMap, MapData};
@@ -17,6 +17,7 @@ pub(super) const STOPPED_CGROUPS_MAX: usize = 4096;
 pub struct ServiceCgroups {
     gated: Mapped<[u64; 2]>,
     stopped: Mutex<StoppedCgroups>,
+    has_interface_gates: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -30,7 +31,16 @@ impl ServiceCgroups {
     pub(super) fn new(gated: Mapped<[u64; 2]>, map: HashMap<MapData, u64, u8>) -> Self {
         let mut ids: Vec<u64> = map.keys().map_while(Result::ok).collect();
         ids.sort_unstable();
-        Self { gated, stopped: Mutex::new(StoppedCgroups { map, ids: ids.into() }) }
+        Self {
+            gated,
+            stopped: Mutex::new(StoppedCgroups { map, ids: ids.into() }),
+            has_interface_gates: AtomicBool::new(false),
+        }
+    }
+
+    /// Each interface has its gate now, or has refused it.
+    pub(super) fn set_interfaces_gated(&self) {
+        self.has_interface_gates.store(true, Ordering::Release);
     }
 
     /// Names the cgroup that has the gate of services.
@@ -40,6 +50,10 @@ impl ServiceCgroups {
 }
 
 impl CgroupObserver for ServiceCgroups {
+    fn is_ready(&self) -> bool {
+        self.has_interface_gates.load(Ordering::Acquire)
+    }
+
     fn in_use(&self, id: u64) {
         let mut stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
         if stopped.map.remove(&id).is_ok() {
