@@ -166,6 +166,8 @@ impl Coordinator {
             StatusEvent::Dispatched(order) => self.desk.ordered(order),
             StatusEvent::Fenced { slot, is_dead, counts } => {
                 self.history.is_new = true;
+                // A fenced node's failures are in no report, so joining nodes learn them only from the store.
+                self.history.is_urgent |= source.has_unstored_failure();
                 self.desk.fenced(*slot, *counts);
                 if !is_dead {
                     schedule_retry(source, &mut self.outbox, *slot, now_ns);

@@ -43,6 +43,11 @@ impl Past {
         self.absent.clear();
     }
 
+    /// Whether a lasting failure of an absent node is known here, and may be missing in the store.
+    pub(super) fn has_unstored_failure(&self) -> bool {
+        self.absent.values().flat_map(ByResource::values).any(|failures| failures.lasting.is_some())
+    }
+
     pub(super) fn reason_for(&self, slot: u8) -> &str {
         self.why.get(&slot).map_or("", String::as_str)
     }

@@ -129,6 +129,11 @@ impl<'a> StatusSource<'a> {
         self.status.past.memory(self.context, self.book, catalogue, now)
     }
 
+    /// Whether a node that joined now could miss a failure that keeps a resource stopped or a node in standby.
+    pub(crate) fn has_unstored_failure(self) -> bool {
+        self.status.past.has_unstored_failure()
+    }
+
     /// All known fencings, the oldest first.
     pub(crate) fn fencings(self) -> Vec<Fencing> {
         self.status.past.all_fencings(self.context)
