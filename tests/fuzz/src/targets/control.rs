@@ -21,7 +21,7 @@ fn answer(mut asks: Asks) {
     while let Some(ask) = asks.queue.blocking_recv() {
         let reply = match ask.request {
             Request::Link => Reply::Links(Vec::new()),
-            Request::Peers => Reply::Peers(Vec::new()),
+            Request::Peers => Reply::Peers(Vec::new(), Vec::new()),
             _ => Reply::Error(ErrorReply::new(code::WRONG_STATE, "nobody is at home")),
         };
         // Whoever asked may have gone.
