@@ -271,11 +271,11 @@ mod tests {
 
     #[test]
     fn each_outlet_must_exist_have_power_and_name_its_node() {
-        let error = |plugs: &str| {
+        let test = |plugs: &str, action: &str| {
             let text = format!("fence_device = [{{ name = 'pdu', agent = 'a', plugs = {{ {plugs} }} }}]");
             let (mut descriptions, mut monitor) = (Descriptions::default(), DeviceMonitor::default());
             let asked = descriptions.ask(&Agent::Fence("a".to_owned())).unwrap();
-            let actions = ["monitor", "status", "list", "off", "reboot"]
+            let actions = ["monitor", "status", "list", "off", action]
                 .map(|it| format!("<action name='{it}'/>"))
                 .concat();
             let output = format!(
@@ -296,6 +296,11 @@ mod tests {
             }
             monitor.reports().remove(0).error.unwrap_or_default()
         };
+        let error = |plugs: &str| test(plugs, "reboot");
+        assert_eq!(
+            [test("n1 = '11', n2 = '2'", "on"), test("n1 = '1', n2 = '4'", "on")],
+            ["the outlet 11 of n1: unknown", ""]
+        );
         assert_eq!([error("n1 = '1', n2 = '2'"), error("n1 = '1', n2 = '3'")], ["", ""]);
         assert_eq!(error("n1 = '11', n2 = '2'"), "the outlet 11 of n1: unknown");
         assert_eq!(error("n1 = '1', n2 = '4'"), "the outlet 4 of n2: it is off, although the node runs");

@@ -15,15 +15,16 @@ pub(super) struct OutletTests {
     queue: VecDeque<Option<String>>,
     /// So many of them have never passed.
     untested: usize,
+    /// The agent has no `reboot`. It cuts off storage or ports, so a running node can be off, but `status` must still work.
+    is_fabric: bool,
 }
 
 impl OutletTests {
     /// `nodes` are all that run resources, each with whether it is a member.
     pub(super) fn assign(&mut self, device: &FenceDevice, nodes: &[(&str, bool)]) {
         self.nodes = nodes.iter().map(|(name, _)| (*name).to_owned()).collect();
-        let members = nodes.iter().filter(|(name, is_member)| {
-            *is_member && device.is_for(name) && !device.is_blind && !device.unfence
-        });
+        let members =
+            nodes.iter().filter(|(name, is_member)| *is_member && device.is_for(name) && !device.is_blind);
         let wanted: Vec<Option<String>> =
             members.map(|(name, _)| Some((*name).to_owned())).chain([None]).collect();
         self.queue.retain(|it| wanted.contains(it));
@@ -35,10 +36,11 @@ impl OutletTests {
         }
     }
 
-    /// The next one that the agent has, with its node. An agent without `reboot` cuts off storage or ports, so a running node can be off.
+    /// The next one that the agent has, with its node.
     pub(super) fn next(&mut self, agent: &Metadata) -> Option<(Action, Option<&str>)> {
         let action = |test: &Option<String>| if test.is_some() { Action::Status } else { Action::List };
-        self.queue.retain(|it| agent.can(action(it)) && agent.can(Action::Reboot));
+        self.is_fabric = !agent.can(Action::Reboot);
+        self.queue.retain(|test| agent.can(action(test)) && (test.is_some() || !self.is_fabric));
         self.untested = self.untested.min(self.queue.len());
         self.queue.front().map(|it| (action(it), it.as_deref()))
     }
@@ -61,7 +63,7 @@ impl OutletTests {
             // A device for one machine has no list, although its agent has the action.
             None => self.mislabelled(device, &outcome.output),
             Some(node) => {
-                let is_off: bool = outcome.code == Code::NotRunning;
+                let is_off: bool = outcome.code == Code::NotRunning && !self.is_fabric && !device.unfence;
                 let why = error.or_else(|| is_off.then(|| "it is off, although the node runs".to_owned()));
                 why.map(|why| format!("the outlet {} of {node}: {why}", plug(device, node)))
             }
