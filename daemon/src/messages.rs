@@ -15,6 +15,7 @@ use ringbeat_control::{
 };
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, MemberRequest, Question};
+use ringbeat_core::node::admin::migration::{EngineState, LocalStep};
 use ringbeat_core::node::admin::{RecoveryCause, Requester};
 use ringbeat_core::node::controller::{CheckResult, ClaimResult};
 use ringbeat_core::node::floating::AddressOptions;
@@ -133,6 +134,15 @@ pub enum FailoverMessage {
     Obstacles(ringbeat_adapters::health::Obstacles),
     /// What the other engine has on this node during a trial.
     Observed(ringbeat_adapters::trial::Observation),
+    /// The former engine on this node has changed.
+    Engine(EngineState),
+    /// A host step of an unfinished takeover has ended.
+    EngineStepEnded {
+        /// The step.
+        step: LocalStep,
+        /// Why it has failed.
+        result: Result<(), String>,
+    },
     /// A graceful restart is announced until this time, in ns.
     HandOver(u64),
     /// A request of the control socket.

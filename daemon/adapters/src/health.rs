@@ -14,6 +14,7 @@ use ringbeat_control::{BuildReport, Event, FailedAction, FenceDeviceReport, Node
 use ringbeat_core::failover::inspection::{health_message, health_report};
 use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::mutation::Mutation;
+use ringbeat_core::node::admin::migration::EngineState;
 use ringbeat_core::node::controller::{CheckResult, Controller};
 use ringbeat_core::policy::desired::Role;
 use ringbeat_core::policy::plan::Task;
@@ -74,6 +75,9 @@ struct NodeChecks {
     /// In a trial: the resources that the other engine runs there.
     #[serde(skip_serializing_if = "Option::is_none")]
     observed: Option<BTreeMap<String, Role>>,
+    /// From a trial on: the other engine itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    engine: Option<EngineState>,
 }
 
 /// The events that a report causes.
@@ -166,6 +170,26 @@ impl Health {
     pub(crate) fn set_observed(&mut self, roles: Option<BTreeMap<String, Role>>) {
         self.is_changed |=
             std::mem::replace(&mut self.own_checks.observed, roles) != self.own_checks.observed;
+    }
+
+    pub(crate) fn engine(&self, slot: u8) -> Option<&EngineState> {
+        self.checks.get(&slot)?.engine.as_ref()
+    }
+
+    /// By node. This node's is known without a ring.
+    pub(crate) fn engines(&self, controller: &Controller) -> BTreeMap<String, EngineState> {
+        let all = self.checks.iter().chain([(&controller.nodes().own, &self.own_checks)]);
+        all.filter_map(|(slot, checks)| {
+            checks.engine.clone().map(|engine| (controller.nodes().name(*slot), engine))
+        })
+        .collect()
+    }
+
+    pub(crate) fn set_engine(&mut self, engine: &EngineState) {
+        if self.own_checks.engine.as_ref() != Some(engine) {
+            self.own_checks.engine = Some(engine.clone());
+            self.is_changed = true;
+        }
     }
 
     /// Takes a new result of a check.

@@ -8,6 +8,7 @@ pub mod descriptions;
 mod device_monitor;
 mod device_turns;
 mod failures;
+mod fencing_test;
 pub mod health;
 pub mod known;
 pub mod legacy;

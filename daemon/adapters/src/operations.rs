@@ -205,7 +205,7 @@ fn host_step(HostStep { action, nodes }: HostStep) -> Wording {
         HostAction::TakeOver => ("another engine runs the resources", "see `ringbeat cluster trial`"),
         HostAction::EndTakeover => (
             "it has not ended, and nothing fails over until then",
-            "if its command is gone, run `ringbeat cluster takeover`, with --undo to go back",
+            "if its command is gone, a majority of the daemons ends it; should this last, run `ringbeat cluster takeover`",
         ),
     };
     let cause = match action {

@@ -201,6 +201,7 @@ impl Reporter<'_> {
                     .chain(self.health.obstacles(self.controller))
                     .collect(),
                 full_disks: self.health.full_disks(self.controller),
+                former_engines: self.health.engines(self.controller),
                 armed: trial::armed(self.controller),
                 device_tests: StandbyFacts::device_tests(&report.fence_devices),
             },

@@ -12,6 +12,7 @@ pub mod edits;
 pub mod error;
 pub mod event_filter;
 pub mod event_log;
+pub mod former_engine;
 pub mod inspection;
 pub mod marks;
 pub mod outlook;

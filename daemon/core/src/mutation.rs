@@ -343,4 +343,18 @@ pub enum Mutation {
     RestartingFenced,
     /// One long absence uses up all grace periods of a node that is lost again soon.
     LongAbsenceFlaps,
+    /// Only the command ends a takeover.
+    TakeoverUnwatched,
+    /// The daemons put Ringbeat in charge although keepalived may still run.
+    EngineUnobserved,
+    /// keepalived stays master behind a closed gate.
+    MasterUnyielding,
+    /// The daemons commit the end of a takeover, and take no host step.
+    LastStepSkipped,
+    /// A takeover tests no fence device.
+    FencingUntested,
+    /// The way back lets the former engine fail over before Ringbeat is frozen.
+    EngineResumedEarly,
+    /// The former engine stays disabled and suspended when it gets the resources back.
+    EngineNotResumed,
 }

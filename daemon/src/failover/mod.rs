@@ -5,6 +5,7 @@
 mod absent;
 mod agent_state;
 mod config_events;
+mod former_engine;
 mod inspect;
 mod legacy_agents;
 mod observer;

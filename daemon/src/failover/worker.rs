@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ringbeat_adapters::node::{FailoverNode, NodeInput, NodeOutput, StoredHistory};
 use ringbeat_adapters::report::Reporter;
 use ringbeat_adapters::{operations, requests};
+use ringbeat_admin::former_engine::TakeoverFiles;
 use ringbeat_admin::stored;
 use ringbeat_control::{DetailedFailoverReport, NodeBuild};
 use ringbeat_core::failover::Version;
@@ -29,6 +30,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use super::Seat;
 use super::absent::AbsentFile;
 use super::config_events::config_events;
+use super::former_engine::{EngineHost, end_of_phase};
 use super::inspect::Inspector;
 use super::legacy_agents;
 use super::read_ahead::Reader;
@@ -67,6 +69,9 @@ pub(super) struct Worker {
     /// Clean-ups that are answered once they are on the disks.
     cleanups: Vec<(PendingCleanup, Reply<DetailedFailoverReport>)>,
     inspector: Inspector,
+    engine: EngineHost,
+    /// The answer to the end of a phase. Dropping it would withdraw the proposal.
+    phase_proposal: Option<Receiver<Answer>>,
     scripts: Scripts,
     absent: AbsentFile,
     files: RestartFiles,
@@ -104,6 +109,8 @@ impl Worker {
             reader: if own.witness() { Reader::default() } else { Reader::start()? },
             proposal: None,
             cleanups: Vec::new(),
+            engine: EngineHost::new(TakeoverFiles::new(&host.state, &host.control), door.clone()),
+            phase_proposal: None,
             inspector: Inspector::new(host, door.clone()),
             scripts: Scripts::new(door),
             absent: AbsentFile::new(config.cluster().state()),
@@ -230,6 +237,10 @@ impl Worker {
             FailoverMessage::Node(message) => self.feed(NodeInput::Message(message)),
             FailoverMessage::Obstacles(obstacles) => self.feed(NodeInput::Obstacles(obstacles)),
             FailoverMessage::Observed(found) => self.feed(NodeInput::Observed(found)),
+            FailoverMessage::Engine(found) => self.feed(NodeInput::Engine(found)),
+            FailoverMessage::EngineStepEnded { step, result } => {
+                self.feed(NodeInput::EngineStepEnded { step, result })
+            }
             FailoverMessage::Tracked { id, name, result } => {
                 self.feed(NodeInput::Tracked { id, name, result })
             }
@@ -302,6 +313,13 @@ impl Worker {
                     self.proposal = Some((from, self.state.propose(change)))
                 }
                 NodeOutput::WithdrawProposal => self.proposal = None,
+                NodeOutput::EndMigration { base, phase } => {
+                    if let Some(change) = end_of_phase(&base, phase) {
+                        self.phase_proposal = Some(self.state.propose(change));
+                    }
+                }
+                NodeOutput::EngineStep(order) => self.engine.order(order),
+                NodeOutput::InForce(desired) => self.send_address_options(&desired),
                 NodeOutput::Absent(report) => self.main.send(self.absent.write(report)),
                 NodeOutput::Save(running) => self.files.save_running(running),
                 NodeOutput::Query { question, query } => self.inspector.query(question, query),
@@ -318,6 +336,7 @@ impl Worker {
                     self.runner.outdate();
                     self.send_address_options(&desired);
                     self.main.send(MainMessage::Alerts(desired.in_force().alerts.clone()));
+                    self.engine.configure(&desired);
                     self.inspector.watch(&desired, self.node.controller().nodes().own_name());
                     self.update_services();
                 }
@@ -347,6 +366,7 @@ impl Worker {
                  upgrade this node"
             );
         } else if !self.node.controller().is_witness() {
+            self.engine.configure(&desired);
             self.inspector.watch(&desired, self.node.controller().nodes().own_name());
         }
         let before: Option<Arc<Desired>> = self.node.controller().desired().cloned();

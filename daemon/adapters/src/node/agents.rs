@@ -167,6 +167,7 @@ impl FailoverNode {
             JobOwner::DeviceTest(id) => {
                 self.health.note_test(&Outcome { id, ..outcome }, self.now_ns, self.wall_ms())
             }
+            JobOwner::FencingTest => self.takeover.fencing_test.take_outcome(&outcome, self.now_ns),
             JobOwner::Ping(id) => {
                 self.controller.check_ended(id, outcomes::ping_result(&outcome), self.now_ns);
             }

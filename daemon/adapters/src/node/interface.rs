@@ -8,12 +8,14 @@ use ringbeat_control::Event;
 use ringbeat_core::failover::inspection::{Finding, MemberQuery, Question};
 use ringbeat_core::failover::{Act, Ended, Key, StoredReport, Told, Version};
 use ringbeat_core::node::admin::ReloadOrder;
+use ringbeat_core::node::admin::migration::{EngineState, LocalStep};
 use ringbeat_core::node::controller::{CheckResult, ClaimResult, ClaimRun};
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::restart::RunningState;
-use ringbeat_core::policy::desired::{Desired, NotifyScript, NotifyState, Track};
-use ringbeat_core::state::{Change, StoreCondition};
+use ringbeat_core::policy::desired::{Desired, MigrationPhase, NotifyScript, NotifyState, Track};
+use ringbeat_core::state::{Change, Entry, StoreCondition};
 
+use super::EngineOrder;
 use crate::health::Obstacles;
 use crate::scripts::ScriptNotice;
 use crate::trial::Observation;
@@ -42,6 +44,10 @@ pub enum NodeInput {
     Obstacles(Obstacles),
     /// During a trial, the other engine's resources have changed.
     Observed(Observation),
+    /// The former engine on this node has changed. The phase and the error are left out.
+    Engine(EngineState),
+    /// The result of [`NodeOutput::EngineStep`]. It follows the observation of its effect.
+    EngineStepEnded { step: LocalStep, result: Result<(), String> },
     /// The text of [`NodeOutput::Validate`] could be read. Its agents are asked while the thread checks its files.
     Validate { question: Question, wanted: Box<Desired> },
     /// Those files have been checked.
@@ -94,6 +100,15 @@ pub enum NodeOutput {
         change: Change,
     },
     WithdrawProposal,
+    /// Proposes `base` with this phase. It needs no answer, because it is repeated until a commit follows.
+    EndMigration {
+        base: Arc<Entry>,
+        phase: Option<MigrationPhase>,
+    },
+    /// Takes a host step of an unfinished takeover.
+    EngineStep(EngineOrder),
+    /// More of the configuration is in force than its phase says.
+    InForce(Arc<Desired>),
     Absent(StoredReport),
     Save(RunningState),
     Unconfirmed(Arc<Desired>),

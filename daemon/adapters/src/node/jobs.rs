@@ -18,6 +18,8 @@ pub enum JobOwner {
     Device(DeviceJob),
     /// A test of a fence device.
     DeviceTest(u64),
+    /// A takeover's test of a fence device.
+    FencingTest,
     /// A recurring ping check.
     Ping(u64),
     /// An agent's metadata.

@@ -1,11 +1,12 @@
 //! The failover thread as one pure machine: the controller, agent jobs, health reports, device tests, validation and the
-//! trial's watch. The daemon's worker adds the I/O, and the simulator runs the same machine.
+//! watches of a trial and a takeover. The daemon's worker adds the I/O, and the simulator runs the same machine.
 
 mod agents;
 mod configuration;
 mod interface;
 mod jobs;
 mod questions;
+mod takeover;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,6 +24,8 @@ use ringbeat_core::state::Entry;
 pub use self::configuration::{Reading, StoredHistory};
 pub use self::interface::{NodeInput, NodeOutput};
 pub use self::jobs::{JobOwner, JobTable};
+pub use self::takeover::EngineOrder;
+use self::takeover::TakeoverPart;
 use crate::descriptions::Descriptions;
 use crate::health::Health;
 use crate::looks::Looks;
@@ -40,6 +43,7 @@ pub struct FailoverNode {
     legacy_agents: BTreeSet<String>,
     health: Health,
     trial: TrialWatch,
+    takeover: TakeoverPart,
     inspection: Inspection,
     looks: Looks,
     /// The last configuration that the controller was given, and why this build cannot apply it.
@@ -62,6 +66,7 @@ impl FailoverNode {
             legacy_agents: BTreeSet::new(),
             health: Health::new(build, mutation),
             trial: TrialWatch::default(),
+            takeover: TakeoverPart::new(mutation),
             looks: Looks::default(),
             committed: None,
             read_error: None,
@@ -115,6 +120,8 @@ impl FailoverNode {
             NodeInput::Observed(found) => {
                 self.trial.observe(found, &mut self.health, &mut self.controller, now_ns)
             }
+            NodeInput::Engine(found) => self.observe_engine(found),
+            NodeInput::EngineStepEnded { step, result } => self.end_engine_step(step, result),
             NodeInput::Validate { question, wanted } => self.validate(question, *wanted),
             NodeInput::FilesChecked { question, findings } => {
                 self.looks.seen(question, findings);
@@ -141,10 +148,15 @@ impl FailoverNode {
 
     /// When the next round is due. There is also one at least every second.
     pub fn next_timeout(&self) -> Option<u64> {
-        [self.controller.next_timeout(), self.inspection.next_timeout(), self.health.next_timeout()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.controller.next_timeout(),
+            self.inspection.next_timeout(),
+            self.health.next_timeout(),
+            self.takeover.poll_at_ns,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// The state for the next daemon. A new field does not compile until it is classified here.
@@ -154,6 +166,8 @@ impl FailoverNode {
             // Members report again in the next view, devices are tested again, and the other engine is observed again.
             health: _,
             trial: _,
+            // The next daemon revokes the claim of a command, and goes on from the stage on disk.
+            takeover: _,
             // Agents are asked again.
             jobs: _,
             descriptions: _,
@@ -244,6 +258,7 @@ impl FailoverNode {
         for notice in self.trial.poll(&mut self.health, &self.controller, self.now_ns) {
             self.outputs.push_back(NodeOutput::Notice(notice));
         }
+        self.watch_takeover();
         // These outputs precede the controller's, so a test is cancelled before a fencing uses its device.
         let work = self.health.report(&self.controller, &mut self.descriptions, self.now_ns);
         for id in work.cancelled {
@@ -299,7 +314,7 @@ impl FailoverNode {
             Output::Save(running) => NodeOutput::Save(running),
             Output::Unconfirmed(desired) => NodeOutput::Unconfirmed(desired),
             Output::Draining(until_ns) => NodeOutput::Draining(until_ns),
-            Output::Released => NodeOutput::Released,
+            Output::Released => return self.release(),
             Output::SelfFence(reason) => NodeOutput::SelfFence(reason),
             Output::Supervisor(message) => NodeOutput::Supervisor(message),
             Output::Replication(message) => NodeOutput::Replication(message),

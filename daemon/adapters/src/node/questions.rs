@@ -1,5 +1,6 @@
 //! Questions that all members answer: validations, reloads and queries.
 
+use ringbeat_admin::former_engine::TakeoverQuery;
 use ringbeat_agents::Action;
 use ringbeat_core::failover::inspection::{Finding, Input, MemberQuery, MemberRequest, Output, Question};
 use ringbeat_core::node::admin::ReloadResults;
@@ -35,9 +36,10 @@ impl FailoverNode {
                 }
                 MemberRequest::Query(query) => self.outputs.push_back(NodeOutput::Query { question, query }),
                 MemberRequest::Reload(request) => self.feed(ControllerInput::Reload { question, request }),
-                MemberRequest::Validate(text) => {
-                    self.outputs.push_back(NodeOutput::Validate { question, text })
-                }
+                MemberRequest::Validate(text) => match TakeoverQuery::decode(&text) {
+                    Some(query) => self.answer_takeover(question, &query),
+                    None => self.outputs.push_back(NodeOutput::Validate { question, text }),
+                },
             },
         }
     }

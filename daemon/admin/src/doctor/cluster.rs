@@ -170,6 +170,12 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Opti
         "maintenance_mode" => {
             ("resources", "when the work is done, run `ringbeat property unset maintenance_mode`")
         }
+        "former_engine" => {
+            ("takeover", "to give the resources back to that engine, run `ringbeat cluster takeover --undo`")
+        }
+        "takeover_unfinished" => {
+            ("takeover", "fix the cause of any error; the daemon repeats the step by itself")
+        }
         "operation_pending" => ("operations", "`ringbeat mon` shows its progress"),
         "resources_stopped" => ("resources", "run `ringbeat property unset stop_all_resources`"),
         "node_standby" => ("nodes", "when the work is done, run `ringbeat node unstandby NODE`"),

@@ -19,6 +19,7 @@ use std::fmt;
 use ringbeat_control::FenceDeviceReport;
 use ringbeat_core::membership::Membership;
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::node::admin::migration::EngineState;
 use serde::{Deserialize, Serialize};
 
 pub use self::cache::ReadinessCache;
@@ -36,6 +37,8 @@ pub struct StandbyFacts {
     pub obstacles: BTreeMap<(String, String), String>,
     /// The node and the directory of each full disk.
     pub full_disks: BTreeSet<(String, String)>,
+    /// By node: keepalived or Pacemaker, during and after a takeover.
+    pub former_engines: BTreeMap<String, EngineState>,
     /// The nodes whose watchdogs are armed.
     pub armed: BTreeSet<String>,
     /// By fence device and testing node: whether the last test has passed.

@@ -59,6 +59,7 @@ pub(super) fn find(
         list.add(Warning, "resources_stopped", format!("{cause}: no resource runs"));
     }
     nodes(snapshot, &mut list);
+    former_engines(facts, &mut list);
     let full: Vec<String> = facts.full_disks.iter().map(|(node, path)| format!("{node} ({path})")).collect();
     list.add_all(Warning, "disk_full", "disk full", full.iter());
     if details.operations.iter().all(|it| it.kind != OperationKind::Trial) {
@@ -112,6 +113,27 @@ fn cluster(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     }
     let unheld = status.addresses.iter().filter(|address| address.holder.is_none() && quorum.quorate);
     list.add_all(Critical, "address_down", "floating IP not running", unheld.map(|it| &it.address));
+}
+
+fn former_engines(facts: &StandbyFacts, list: &mut ProblemList) {
+    for (node, engine) in &facts.former_engines {
+        let Some(name) = engine.kind.map(|kind| kind.name()) else { continue };
+        if let Some(error) = &engine.error {
+            let text =
+                format!("{node} cannot finish the takeover's steps for {name}, and keeps trying: {error}");
+            list.add(Critical, "takeover_unfinished", text);
+        } else if engine.is_unfinished() {
+            list.add(
+                Warning,
+                "takeover_unfinished",
+                format!("the takeover's steps for {name} are not finished on {node}"),
+            );
+        } else if engine.is_running && engine.phase.is_none() {
+            let text =
+                format!("{name} runs on {node} beside Ringbeat; run `systemctl disable --now {name}` there");
+            list.add(Critical, "former_engine", text);
+        }
+    }
 }
 
 fn nodes(snapshot: &ClusterSnapshot, list: &mut ProblemList) {

@@ -117,11 +117,13 @@ pub enum RuntimeFile {
     Starts,
     /// The state of OCF agents.
     Agents,
+    /// The claim and the locks of `cluster takeover`.
+    Takeover,
 }
 
 impl RuntimeFile {
     /// Every file.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Lock,
         Self::Clean,
         Self::AcceptLocal,
@@ -133,6 +135,7 @@ impl RuntimeFile {
         Self::Cgroups,
         Self::Starts,
         Self::Agents,
+        Self::Takeover,
     ];
 
     /// Its path for the daemon with this control socket.
@@ -149,6 +152,7 @@ impl RuntimeFile {
             Self::Cgroups => "cgroups",
             Self::Starts => "starts",
             Self::Agents => "agents",
+            Self::Takeover => "takeover",
         })
     }
 }

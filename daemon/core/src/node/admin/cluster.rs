@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::drill::{self, DrillStep};
 use super::journal::OperationJournal;
+use super::migration::MigrationOverride;
 use super::phases::{self, PhaseClock, TargetResources};
 use super::precedence::{ClusterStart, OverruledDrills};
 use super::recovery::{self, RecoveryPlan, RunningRecovery};
@@ -88,6 +89,8 @@ pub struct AdminMachine {
     configured: Option<Arc<Desired>>,
     /// The operations that the planner's configuration follows: see [`overlay_id`].
     overlaid: Vec<(u64, bool)>,
+    /// It lasts until the phase changes or the peer joins. The next daemon decides anew.
+    migration_override: Option<MigrationOverride>,
     start: ClusterStart,
     overruled: OverruledDrills,
     /// The step of a drill whose command has been interrupted.
@@ -151,8 +154,20 @@ impl AdminMachine {
             self.start.inherited_stop = self.stop().map(|stop| stop.id);
         }
         self.start.is_decided |= is_committed;
+        if self.configured.as_ref().is_some_and(|before| before.migration != desired.migration) {
+            self.migration_override = None;
+        }
         self.configured = Some(Arc::clone(desired));
         self.overlay(desired)
+    }
+
+    /// Returns the planner's configuration, if it has changed.
+    pub(crate) fn override_migration(&mut self, part: Option<MigrationOverride>) -> Option<Arc<Desired>> {
+        let configured: Arc<Desired> = self.configured.clone()?;
+        if std::mem::replace(&mut self.migration_override, part) == part {
+            return None;
+        }
+        Some(self.overlay(&configured))
     }
 
     pub(crate) const fn configured(&self) -> Option<&Arc<Desired>> {
@@ -167,7 +182,7 @@ impl AdminMachine {
         let mut desired = if self.mutation == Mutation::TrialIgnored {
             Arc::clone(configured)
         } else {
-            configured.in_force()
+            super::migration::in_force(configured, self.migration_override)
         };
         self.overlaid.clear();
         for operation in self.journal.current.iter().filter(|it| it.has_overlay()) {

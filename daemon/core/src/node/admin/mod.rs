@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | `cluster` | stop and start of the cluster, restart of a resource | the configuration's notes | the controller |
 //! | `drill` | the steps of a drill | the configuration's notes | the controller |
-//! | `migration` | trial, takeover and the way back | the table `[migration]` | the controller |
+//! | `migration` | trial, takeover and the way back | the table `[migration]`, and `former-*` | the command, and the failover thread |
 //! | `recovery` | recovery | the store | the controller |
 //! | `refresh` | new probes of resources | the members' records | the controller |
 //! | `resource_reload` | reload of a resource | none | the controller |
@@ -20,7 +20,7 @@ mod drill;
 mod identity;
 mod journal;
 mod keys;
-mod migration;
+pub mod migration;
 mod node_change;
 mod phases;
 mod precedence;

@@ -31,6 +31,7 @@ mod roster;
 mod route_metric;
 mod startup;
 mod survival;
+mod takeover;
 mod unfencing;
 mod watchdog;
 
@@ -335,6 +336,7 @@ impl Controller {
         self.switch_roster(view);
         if view.members != 1 << self.config.own {
             self.restore_devices();
+            self.end_migration_override();
         }
         self.survival.enter(view, protocol);
         self.notifications.enter(status);

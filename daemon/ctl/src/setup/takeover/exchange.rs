@@ -1,33 +1,43 @@
-//! The order of the steps. One engine has the resources before the other lets go, and at no time do both move them.
+//! Carries out the steps of the [`TakeoverMachine`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ringbeat_admin::error::EditError;
+use ringbeat_admin::former_engine::{DISABLE, ENABLE, TakeoverQuery};
 use ringbeat_admin::overview::current_failures;
 use ringbeat_admin::span::Span;
+use ringbeat_core::mutation::Mutation;
+use ringbeat_core::node::admin::migration::{
+    EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStep,
+};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Kind, Migration, MigrationPhase};
 
 use super::hosts::EngineHosts;
-use super::{ClusterState, FormerEngine, absent_nodes, refusal};
-use crate::cluster::Cluster;
+use super::presence::CommandPresence;
+use super::{ClusterState, FormerEngine, absent_nodes, members, refusal};
+use crate::cluster::{Cluster, POLL_INTERVAL};
 use crate::desired::change::{Change, Manner, wait};
 use crate::failure::Failure;
 use crate::operation::catch_interrupts;
 use crate::poll;
+use crate::setup::error::SetupError;
 
-/// How long a node may take to leave the cluster, and a phase to take effect without that node.
+/// How long a phase may take to come into effect while a node is absent.
 const LOSS_WAIT: Duration = Duration::from_secs(10);
+/// A wait for the cluster checks the claim so often.
+const CLAIM_INTERVAL: Span = Span(Duration::from_secs(1));
 
 pub(super) struct EngineExchange<'a> {
     cluster: Cluster<'a>,
     state: ClusterState,
     hosts: EngineHosts,
     engine: &'static dyn FormerEngine,
-    timeout: Span,
     is_interrupted: Arc<AtomicBool>,
+    presence: Option<CommandPresence>,
 }
 
 impl<'a> EngineExchange<'a> {
@@ -36,135 +46,151 @@ impl<'a> EngineExchange<'a> {
         state: ClusterState,
         hosts: EngineHosts,
         engine: &'static dyn FormerEngine,
-        timeout: Span,
     ) -> Result<Self, Failure> {
-        Ok(Self { cluster, state, hosts, engine, timeout, is_interrupted: catch_interrupts()? })
+        let presence = Some(CommandPresence::begin(&hosts.files)?);
+        Ok(Self { cluster, state, hosts, engine, is_interrupted: catch_interrupts()?, presence })
     }
 
-    pub(super) fn take_over(mut self) -> Result<(), Failure> {
-        let mut is_running = self.state.desired.is_trial();
-        let result = self.adopt().and_then(|()| {
-            is_running = false;
-            self.retire(true)
-        });
-        let failure = match result {
-            Ok(version) => {
-                self.settle(version).unwrap_or_else(|it| self.cluster.output.warn(&it.message()));
-                return Ok(());
+    pub(super) fn run(mut self, aim: ResourceOwner) -> Result<(), Failure> {
+        let mut machine = TakeoverMachine::new(self.state.owner, aim, Mutation::None);
+        let mut failures: Vec<String> = Vec::new();
+        loop {
+            let result: Result<(), Failure> = match machine.step() {
+                TakeoverStep::TestFencing => self.test_fencing(),
+                TakeoverStep::Host(step) => self.host_step(step).map_err(Failure::from),
+                TakeoverStep::Commit(from, to) => self.enter(from, to),
+                TakeoverStep::Verify => self.verify().and_then(|()| Ok(self.hosts.check_claims()?)),
+                TakeoverStep::Abandon => {
+                    self.presence = None;
+                    machine.advance(
+                        members::await_owner(&self.cluster, self.hosts.timeout)
+                            .map_or(StepResult::Failed, StepResult::Ended),
+                    );
+                    continue;
+                }
+                TakeoverStep::Done => {
+                    self.warn_of_rest(&failures);
+                    return Ok(());
+                }
+                TakeoverStep::Failed(owner) => return Err(self.failure(&failures, owner, aim)),
+            };
+            for warning in self.hosts.warnings.drain(..) {
+                self.cluster.output.warn(&warning);
             }
-            Err(failure) => failure,
-        };
-        self.begin_recovery();
-        if !is_running && self.engine.needs_all_nodes() && !self.state.absent.is_empty() {
-            self.cluster.output.warn(&failure.message());
-            let finished = self.retire(false).and_then(|version| self.settle(version));
-            return finished.map_err(|second| recovered(&failure, Err(second), "Ringbeat"));
+            let Err(failure) = result else {
+                machine.advance(StepResult::Passed);
+                continue;
+            };
+            failures.push(failure.message());
+            let has_all_nodes: bool = absent_nodes(&self.cluster)
+                .is_ok_and(|absent| absent.iter().all(|node| self.state.absent.contains(node)));
+            machine.advance(if has_all_nodes && self.hosts.reconnect() {
+                StepResult::Failed
+            } else {
+                StepResult::NodeLost
+            });
+            if machine.is_rolling_back() && failures.len() == 1 {
+                self.cluster.output.narrate(|_| "A step has failed; rolling back\n".to_owned());
+                self.state.is_forced = true;
+            }
         }
-        let recovery = if is_running { self.cede() } else { self.start().and_then(|()| self.cede()) };
-        Err(recovered(&failure, recovery, self.engine.name()))
     }
 
-    pub(super) fn undo(mut self) -> Result<(), Failure> {
-        if !self.state.desired.is_trial()
-            && let Err(failure) = self.start()
+    fn host_step(&mut self, step: EngineStep) -> Result<(), SetupError> {
+        let Self { cluster, hosts, engine, state, .. } = self;
+        let say = |verb: &str| cluster.output.narrate(|_| format!("{verb} {}\n", engine.name()));
+        // From the stop on, finishing is quicker and safer than going back.
+        if matches!(step, EngineStep::Claim(_) | EngineStep::MarkVerified)
+            && self.is_interrupted.load(Ordering::Relaxed)
         {
-            self.begin_recovery();
-            let recovery =
-                self.suspend().and_then(|()| self.retire(false)).and_then(|version| self.settle(version));
-            return Err(recovered(&failure, recovery, "Ringbeat"));
+            return Err(refusal("interrupted", ""));
         }
-        self.cede()
-    }
-
-    fn say(&self, verb: &str) {
-        self.cluster.output.narrate(|_| format!("{verb} {}\n", self.engine.name()));
-    }
-
-    fn begin_recovery(&mut self) {
-        self.cluster.output.narrate(|_| "A step has failed; recovering\n".to_owned());
-        self.state.is_forced = true;
-        let unreachable = self.hosts.reconnect();
-        let find_lost = || {
-            let mut absent = absent_nodes(&self.cluster).unwrap_or_default();
-            absent.retain(|node| unreachable.contains(node));
-            absent
-        };
-        let lost = if unreachable.is_empty() {
-            Vec::new()
-        } else {
-            poll::retry_while(LOSS_WAIT, Duration::from_millis(100), find_lost, |lost| {
-                lost.len() < unreachable.len()
-            })
-        };
-        self.hosts.equipped.retain(|it| !lost.contains(it));
-        self.state.holders.retain(|_, it| !lost.contains(it));
-        self.state.absent.extend(lost);
-    }
-
-    fn suspend(&mut self) -> Result<(), Failure> {
-        self.hosts.disable()?;
-        Ok(self.engine.suspend(&mut self.hosts)?)
-    }
-
-    fn adopt(&mut self) -> Result<(), Failure> {
-        self.say("Adopting the resources of");
-        self.suspend()?;
-        if self.state.desired.is_trial() {
-            self.enter(Some(MigrationPhase::Takeover))?;
+        match step {
+            EngineStep::Claim(stage) => hosts.claim(stage),
+            EngineStep::Suspend => {
+                say("Adopting the resources of");
+                hosts.run_all("disable the former engine", DISABLE)?;
+                engine.suspend(hosts)
+            }
+            EngineStep::MarkVerified => hosts.mark_verified(),
+            EngineStep::StopStandbys => {
+                say("Stopping");
+                engine.stop_standbys(hosts, state)
+            }
+            EngineStep::StopHolders => engine.stop_holders(hosts, state),
+            EngineStep::Start => {
+                say("Starting");
+                engine.start(hosts, state)
+            }
+            EngineStep::Resume => {
+                say("Leaving the resources to");
+                engine.resume(hosts, state)?;
+                hosts.run_all("enable the former engine", ENABLE).map(drop)
+            }
+            EngineStep::Finish(owner) => hosts.finish(owner),
         }
-        self.verify()?;
-        if self.is_interrupted.load(Ordering::Relaxed) {
-            Err(refusal("interrupted", "").into())
+    }
+
+    fn test_fencing(&self) -> Result<(), Failure> {
+        if members::has_devices(&self.state.desired) {
+            self.cluster.output.narrate(|_| "Testing the fence devices\n".to_owned());
+        }
+        let errors: Vec<String> = members::fencing_errors(
+            &self.cluster,
+            &self.state.desired,
+            &self.hosts.names,
+            self.hosts.timeout,
+        )?;
+        if errors.is_empty() {
+            return Ok(());
+        }
+        let message: &str = if self.hosts.has_claim() {
+            "a fence device fails once the former engine has stopped; its agent may need Corosync or Pacemaker"
         } else {
+            "a fence device fails under Ringbeat"
+        };
+        Err(refusal(message, "").quoting(&errors.join("\n")).into())
+    }
+
+    fn enter(&self, from: Option<MigrationPhase>, to: Option<MigrationPhase>) -> Result<(), Failure> {
+        let version: Option<String> = self.commit(from, to)?;
+        let is_applied: bool = self.wait_until(self.hosts.timeout, || {
+            let answers = members::ask(&self.cluster, &TakeoverQuery::default())?;
+            let has_all_nodes: bool =
+                absent_nodes(&self.cluster)?.iter().all(|node| !self.hosts.names.contains(node));
+            Ok(has_all_nodes
+                && answers.is_some_and(|answers| answers.values().all(|answer| answer.phase == to)))
+        })?;
+        // The plan waits for an absent node, because nothing is fenced during a migration.
+        let is_whole: bool = self.state.absent.is_empty();
+        let timeout: Duration = if is_whole { self.hosts.timeout } else { LOSS_WAIT };
+        if is_applied
+            && (self
+                .wait_until(timeout, || Ok(wait(&self.cluster, version.as_deref(), CLAIM_INTERVAL)?.0))?
+                || !is_whole)
+        {
             Ok(())
+        } else {
+            Err(refusal("the cluster still has pending actions", "see `ringbeat mon`").into())
         }
     }
 
-    /// Returns the version without the migration.
-    fn retire(&mut self, verifies: bool) -> Result<Option<String>, Failure> {
-        self.say("Stopping");
-        self.engine.stop(&mut self.hosts, &self.state)?;
-        if verifies {
-            self.verify()?;
-        }
-        for node in &self.state.absent {
-            self.cluster
-                .output
-                .warn(&format!("{node} is absent; see that {} does not run there", self.engine.name()));
-        }
-        self.commit(None)
+    fn wait_until(
+        &self,
+        timeout: Duration,
+        is_done: impl Fn() -> Result<bool, Failure>,
+    ) -> Result<bool, Failure> {
+        poll::until(timeout, POLL_INTERVAL / 4, || {
+            if self.hosts.has_claim() { is_done() } else { Err(refusal(super::hosts::REVOKED, "").into()) }
+        })
     }
 
-    fn start(&mut self) -> Result<(), Failure> {
-        self.say("Starting");
-        // Without a node the store may have no majority. The former phase moves nothing either.
-        self.enter(Some(MigrationPhase::Return))
-            .or_else(|it| if self.state.absent.is_empty() { Err(it) } else { Ok(()) })?;
-        Ok(self.engine.start(&mut self.hosts, &self.state)?)
-    }
-
-    fn cede(&mut self) -> Result<(), Failure> {
-        // Ringbeat moves nothing in any phase, so the other engine need not wait for this one's store.
-        let ceded = self.enter(Some(MigrationPhase::Trial));
-        self.say("Leaving the resources to");
-        let enabled = self.hosts.enable();
-        self.engine.resume(&mut self.hosts, &self.state).and(enabled)?;
-        for node in &self.state.absent {
-            self.cluster.output.warn(&format!(
-                "{} may be disabled on {node}; when it is back, run `ringbeat cluster takeover --undo`",
-                self.engine.name()
-            ));
-        }
-        ceded?;
-        Ok(self.hosts.forget()?)
-    }
-
-    fn enter(&self, phase: Option<MigrationPhase>) -> Result<(), Failure> {
-        self.settle(self.commit(phase)?)
-    }
-
-    fn commit(&self, phase: Option<MigrationPhase>) -> Result<Option<String>, Failure> {
-        let (words, holders) = match phase {
+    fn commit(
+        &self,
+        from: Option<MigrationPhase>,
+        to: Option<MigrationPhase>,
+    ) -> Result<Option<String>, Failure> {
+        let (words, holders) = match to {
             Some(MigrationPhase::Trial) => ("cluster trial: after the way back", None),
             Some(MigrationPhase::Takeover) => {
                 ("cluster takeover: adopt the resources", Some(&self.state.holders))
@@ -172,30 +198,24 @@ impl<'a> EngineExchange<'a> {
             Some(MigrationPhase::Return) => ("cluster takeover --undo", Some(&self.state.holders)),
             None => ("cluster takeover: done", None),
         };
-        let migration = phase.map(|phase| Migration { phase, holders: holders.cloned().unwrap_or_default() });
+        let migration = to.map(|phase| Migration { phase, holders: holders.cloned().unwrap_or_default() });
         let change = Change {
             cluster: self.cluster,
             manner: &Manner::default(),
             words: words.to_owned(),
             about: Vec::new(),
         };
-        let applied = change.commit(|draft, _| {
+        let applied = change.commit(|draft, ground| {
+            if ground.desired.migration_phase() != from || !self.hosts.has_claim() {
+                return Err(EditError::Refused {
+                    what: super::hosts::REVOKED.to_owned(),
+                    help: String::new(),
+                });
+            }
             draft.set_migration(migration.as_ref());
             Ok(())
         })?;
         Ok(applied.version)
-    }
-
-    fn settle(&self, version: Option<String>) -> Result<(), Failure> {
-        // The plan waits for a lost node, because nothing is fenced during a migration.
-        let is_whole = self.state.absent.is_empty();
-        let (is_idle, _) =
-            wait(&self.cluster, version.as_deref(), if is_whole { self.timeout } else { Span(LOSS_WAIT) })?;
-        if is_idle || !is_whole {
-            Ok(())
-        } else {
-            Err(refusal("the cluster still has pending actions", "see `ringbeat mon`").into())
-        }
     }
 
     /// Ringbeat has to find the resources as the other engine had them, and to leave them so.
@@ -221,6 +241,7 @@ impl<'a> EngineExchange<'a> {
         );
         if faults.is_empty() && !self.state.is_forced {
             faults = self.state.disagreements(status);
+            faults.extend(members::absent_witnesses(&self.cluster)?);
         }
         if faults.is_empty() {
             return Ok(());
@@ -232,15 +253,31 @@ impl<'a> EngineExchange<'a> {
         );
         Err(refusal("the resources would not stay as they are", "").quoting(&faults.join("\n")).into())
     }
-}
 
-fn recovered(failure: &Failure, recovery: Result<(), Failure>, engine: &str) -> Failure {
-    let (what, help) = match recovery {
-        Ok(()) => (failure.message(), format!("{engine} runs the resources as before; fix the cause, and run the command again")),
-        Err(second) => (
-            format!("{}\n  the recovery has failed too: {}", failure.message(), second.message()),
-            "failover may be off; fix the cause, then run `ringbeat cluster takeover`, with --undo for the former engine".to_owned(),
-        ),
-    };
-    Failure::Wish { what, help }
+    fn warn_of_rest(&self, failures: &[String]) {
+        for failure in failures {
+            self.cluster.output.warn(failure);
+        }
+        if !failures.is_empty() {
+            self.cluster
+                .output
+                .warn("the daemons have finished without the command's last tests; see `ringbeat mon`");
+        }
+        for node in absent_nodes(&self.cluster).unwrap_or_default() {
+            self.cluster.output.warn(&format!(
+                "{node} is absent; when it is back, check {} there with `ringbeat mon`",
+                self.engine.name()
+            ));
+        }
+    }
+
+    fn failure(&self, failures: &[String], owner: Option<ResourceOwner>, aim: ResourceOwner) -> Failure {
+        let name: &str = if owner == Some(ResourceOwner::Ringbeat) { "Ringbeat" } else { self.engine.name() };
+        let help: String = match owner {
+            None => "the daemons have not finished, so failover may be off; `ringbeat mon` shows the cause. Fix it, and run the command again".to_owned(),
+            Some(owner) if owner == aim => format!("{name} runs the resources all the same; fix the cause, and check `ringbeat mon`"),
+            Some(_) => format!("{name} runs the resources as before; fix the cause, and run the command again"),
+        };
+        Failure::Wish { what: failures.join("\n  the rollback has failed too: "), help }
+    }
 }

@@ -1,11 +1,10 @@
-//! The shells on all nodes but witnesses, and the former engine's units.
-//!
-//! From a takeover until its way back, each node that had the engine has the file `former-ENGINE` in its state directory. It lists the units
-//! that were enabled.
+//! The shells on all nodes but witnesses, and the claim that lets the command take steps there.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ringbeat_admin::former_engine::{FORGET, TakeoverFiles, locked, quoted, record};
 use ringbeat_config::NodeAddress;
+use ringbeat_core::node::admin::migration::{ResourceOwner, TakeoverStage};
 
 use super::keepalived::Keepalived;
 use super::pacemaker::Pacemaker;
@@ -17,10 +16,8 @@ use crate::setup::shell::{NodeShell, on_all};
 
 const ENGINES: [&dyn FormerEngine; 2] = [&Keepalived, &Pacemaker];
 
-/// A text as one shell word.
-pub(super) fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
+pub(super) const REVOKED: &str =
+    "the daemons have ended this takeover, because a node, a daemon or the command was away";
 
 pub(super) struct EngineHosts {
     pub(super) names: Vec<String>,
@@ -28,8 +25,12 @@ pub(super) struct EngineHosts {
     shells: Vec<NodeShell>,
     /// The nodes that have the engine.
     pub(super) equipped: Vec<String>,
-    /// Defines `$former`, `$units` and `runs` for each script.
+    pub(super) files: TakeoverFiles,
+    /// The faults that a forced step has accepted.
+    pub(super) warnings: Vec<String>,
     prelude: String,
+    /// The id of this run, once it has claimed the nodes.
+    claim: Option<String>,
 }
 
 impl EngineHosts {
@@ -44,6 +45,11 @@ impl EngineHosts {
             let help = "use a ringbeat.toml without [corosync], as `ringbeat import --trial` writes it";
             return Err(
                 refusal("this daemon runs in place of Corosync, which a takeover would stop", help).into()
+            );
+        }
+        if config.own().witness() {
+            return Err(
+                refusal("this node is a witness", "run the command on a node that runs resources").into()
             );
         }
         let nodes = || {
@@ -71,18 +77,18 @@ impl EngineHosts {
             names,
             timeout: options.timeout.0,
             shells,
+            files: TakeoverFiles::new(config.cluster().state(), config.cluster().control()),
             prelude: String::new(),
+            claim: None,
+            warnings: Vec::new(),
         };
         let mut found = Vec::new();
         for engine in ENGINES {
-            let former =
-                quoted(&config.cluster().state().join(format!("former-{}", engine.name())).to_string_lossy());
-            hosts.prelude =
-                format!("former={former} units='{}'\nruns() {{ {}; }}", engine.units(), engine.runs_script());
+            hosts.prelude = hosts.files.prelude(engine.kind());
             let states = hosts.run_all(
                 "look for the former engine",
                 &format!(
-                    r#"if [ -e "$former" ]; then echo former; elif runs; then echo runs
+                    r#"if [ -e "$former" ] || [ -e "$former.stage" ]; then echo former; elif runs; then echo runs
                 elif systemctl is-enabled --quiet {}; then echo enabled; fi"#,
                     engine.name()
                 ),
@@ -117,32 +123,42 @@ impl EngineHosts {
         Ok((Self { equipped, prelude, ..hosts }, engine))
     }
 
-    /// Logs in again where the connection has ended. Returns the nodes where that fails.
-    pub(super) fn reconnect(&mut self) -> Vec<String> {
-        let mut unreachable = Vec::new();
-        for (name, shell) in self.names.iter().zip(&mut self.shells) {
+    /// Logs in again where the connection has ended. Returns whether all nodes answer.
+    pub(super) fn reconnect(&mut self) -> bool {
+        for shell in &mut self.shells {
             if shell.check("answer", ":").is_err() {
-                match NodeShell::open_uninterruptible(&shell.target, shell.is_local) {
-                    Ok(new) => *shell = new,
-                    Err(_) => unreachable.push(name.clone()),
-                }
+                let Ok(new) = NodeShell::open_uninterruptible(&shell.target, shell.is_local) else {
+                    return false;
+                };
+                *shell = new;
             }
         }
-        unreachable
+        true
     }
 
-    /// Runs each node's script, all at once, and returns the outputs in the order of the names.
+    /// Runs a script on each node that has the engine, all at once. Returns the outputs in the order of the names.
     pub(super) fn run(
         &mut self,
         task: &str,
         script: impl Fn(&str) -> Option<String> + Sync,
     ) -> Result<Vec<String>, SetupError> {
+        self.run_anywhere(task, |name, is_equipped| script(name).filter(|_| is_equipped))
+    }
+
+    fn run_anywhere(
+        &mut self,
+        task: &str,
+        script: impl Fn(&str, bool) -> Option<String> + Sync,
+    ) -> Result<Vec<String>, SetupError> {
+        let guard: Option<String> = self.guard();
         on_all(&mut self.shells, |index, shell| {
-            let Some(script) =
-                script(&self.names[index]).filter(|_| self.equipped.contains(&self.names[index]))
-            else {
+            let name: &String = &self.names[index];
+            let Some(mut script) = script(name, self.equipped.contains(name)) else {
                 return Ok(String::new());
             };
+            if let Some(guard) = &guard {
+                script = locked(guard, &script);
+            }
             let output = shell.run(task, &format!("{}\n{script}", self.prelude), self.timeout)?;
             if output.succeeded {
                 Ok(output.stdout.trim().to_owned())
@@ -150,6 +166,15 @@ impl EngineHosts {
                 Err(shell.error(task).quoting(&output.stderr))
             }
         })
+    }
+
+    /// The script that fails once the node's daemon has revoked the claim.
+    fn guard(&self) -> Option<String> {
+        let id: &String = self.claim.as_ref()?;
+        Some(format!(
+            r#"[ "$(head -n 1 "$run/claim" 2>/dev/null)" = {id} ] || {{ echo {} >&2; exit 1; }}"#,
+            quoted(REVOKED)
+        ))
     }
 
     pub(super) fn run_all(&mut self, task: &str, script: &str) -> Result<Vec<String>, SetupError> {
@@ -163,27 +188,54 @@ impl EngineHosts {
         Ok(self.run(task, |name| (Some(name) == chosen.as_deref()).then(|| script.to_owned()))?.concat())
     }
 
-    /// From now on, Ringbeat starts at boot where the former engine did.
-    pub(super) fn disable(&mut self) -> Result<(), SetupError> {
-        let script = r#"if [ ! -e "$former" ]; then
-                mkdir -p "${former%/*}"
-                for unit in $units; do if systemctl is-enabled --quiet $unit; then echo $unit; fi; done >"$former.new"
-                sync "$former.new"; mv "$former.new" "$former"
-            fi
-            if [ -s "$former" ]; then
-                systemctl is-enabled --quiet ringbeatd || systemctl enable ringbeatd
-                systemctl disable $(cat "$former")
-            fi
-            sync --file-system /etc "$former""#;
-        self.run_all("disable the former engine", script).map(drop)
+    pub(super) fn claim(&mut self, stage: TakeoverStage) -> Result<(), SetupError> {
+        let id: String =
+            SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().to_string();
+        let names: String = self.names.iter().map(|name| quoted(name) + " ").collect();
+        let guard =
+            r#"[ ! -e "$run/claim" ] || { echo 'another takeover has claimed this node' >&2; exit 1; }"#;
+        let claim: String = format!(r#"printf '%s\n' {id} {names}| save "$run/claim""#);
+        self.run_anywhere("begin the takeover", |_, is_equipped| {
+            Some(locked(
+                guard,
+                &format!("{claim}\n{}", if is_equipped { record(stage) } else { String::new() }),
+            ))
+        })?;
+        self.claim = Some(id);
+        Ok(())
     }
 
-    pub(super) fn enable(&mut self) -> Result<(), SetupError> {
-        let script = r#"[ ! -s "$former" ] || systemctl enable $(cat "$former"); sync --file-system /etc"#;
-        self.run_all("enable the former engine", script).map(drop)
+    /// Whether the claim on this node stands.
+    pub(super) fn has_claim(&self) -> bool {
+        let text: String = std::fs::read_to_string(self.files.claim()).unwrap_or_default();
+        self.claim.is_some() && text.lines().next() == self.claim.as_deref()
     }
 
-    pub(super) fn forget(&mut self) -> Result<(), SetupError> {
-        self.run_all("delete the list of former units", r#"rm -f "$former""#).map(drop)
+    pub(super) fn check_claims(&mut self) -> Result<(), SetupError> {
+        self.run_anywhere("go on", |_, _| Some(":".to_owned())).map(drop)
+    }
+
+    /// The claim is checked afterwards too, so a daemon that revokes it later finds the stage.
+    pub(super) fn mark_verified(&mut self) -> Result<(), SetupError> {
+        let script: String =
+            format!("{}\n{}", record(TakeoverStage::Verified), self.guard().unwrap_or_default());
+        self.run_all("record the takeover's progress", &script).map(drop)
+    }
+
+    /// Release 0.4.0 records no stage, and the daemons need one to end its takeover. The engine is stopped only after the verification.
+    pub(super) fn infer_stages(&mut self) -> Result<(), SetupError> {
+        let script: String = format!(
+            "if runs; then {}; else {}; fi",
+            record(TakeoverStage::Prepared),
+            record(TakeoverStage::Verified)
+        );
+        self.run_all("record the takeover's progress", &script).map(drop)
+    }
+
+    pub(super) fn finish(&mut self, owner: ResourceOwner) -> Result<(), SetupError> {
+        let forget: &str = if owner == ResourceOwner::Former { FORGET } else { ":" };
+        let script: String =
+            format!(r#"{forget}; rm -f "$former.stage" "$run/claim"; sync "${{former%/*}}""#);
+        self.run_anywhere("end the takeover", |_, _| Some(script.clone())).map(drop)
     }
 }

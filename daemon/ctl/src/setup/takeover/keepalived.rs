@@ -1,60 +1,29 @@
-//! keepalived is killed, because a clean stop removes the addresses and runs `notify_stop`.
+//! The command's steps for keepalived, and the reading of its state.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use ringbeat_admin::former_engine::keepalived::{self, DUMP, START};
+use ringbeat_admin::former_engine::record;
+use ringbeat_core::node::admin::migration::{EngineKind, TakeoverStage};
 use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Kind, Resource, Route, RoutingRule, Value};
+use ringbeat_core::policy::desired::Resource;
 use ringbeat_core::policy::scene::{holders, settle};
 
-use super::hosts::{EngineHosts, quoted};
+use super::hosts::EngineHosts;
 use super::{ClusterState, FormerEngine, refusal};
 use crate::setup::error::SetupError;
 
-/// The protocols of keepalived's and of Ringbeat's routes.
-const ITS_ROUTES: u8 = 18;
-const OWN_ROUTES: u8 = 114;
 /// An instance that is not master by then has a fault.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A master that has started later needs this to get its instances back.
 const PREEMPTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-const RUNS: &str = r#"pid=$(cat /run/keepalived.pid 2>/dev/null || systemctl show --value --property MainPID keepalived) &&
-    grep -qsx keepalived "/proc/$pid/comm" && [ -e "/proc/$pid/exe" ]"#;
-const DROP_IN: &str = "dropin=/run/systemd/system/keepalived.service.d/ringbeat.conf";
-/// systemd would restart it, or end the daemons that its notify scripts have started.
-const ADD_DROP_IN: &str = r#"if [ -d /run/systemd/system ]; then
-        mkdir -p ${dropin%/*}; printf '[Service]\nKillMode=process\nRestart=no\n' >$dropin; systemctl daemon-reload
-    fi"#;
-const REMOVE_DROP_IN: &str = "if [ -e $dropin ]; then rm $dropin; systemctl daemon-reload; fi";
-/// The parent would restart its children, and they would stop cleanly after it.
-const KILL: &str = r#"if runs; then
-        kill -STOP $pid
-        for child in $(grep -lsx "PPid:.$pid" /proc/[0-9]*/status | cut -d/ -f3); do kill -KILL $child || :; done
-        kill -KILL $pid
-    fi"#;
-const CLEAN_UP: &str = r#"rm -f /run/keepalived.pid /run/vrrp.pid /run/checkers.pid
-    for family in ip ip6; do nft delete table $family keepalived || :; done
-    if [ -e $dropin ]; then systemctl stop keepalived || :; systemctl reset-failed keepalived || :; fi"#;
-const START: &str = "if runs; then kill -CONT $pid; else systemctl start keepalived; fi";
-/// The dump has the VRRP password.
-const DUMP: &str = r#"sleep 0.2; runs || exit 0
-    directory=$(tr '\0' '\n' </proc/$pid/environ | sed -n 's/^TMPDIR=//p')
-    dump=/proc/$pid/root${directory:-/tmp}/keepalived.data; rm -f "$dump"; kill -USR1 $pid; sleep 0.2
-    grep -sE 'VRRP Instance = |^ *State = | dev ' "$dump" || :; rm -f "$dump""#;
-
 pub(super) struct Keepalived;
 
 impl FormerEngine for Keepalived {
-    fn name(&self) -> &'static str {
-        "keepalived"
-    }
-
-    fn units(&self) -> &'static str {
-        "keepalived"
-    }
-
-    fn runs_script(&self) -> String {
-        RUNS.to_owned()
+    fn kind(&self) -> EngineKind {
+        EngineKind::Keepalived
     }
 
     fn needs_all_nodes(&self) -> bool {
@@ -118,22 +87,27 @@ impl FormerEngine for Keepalived {
     }
 
     fn suspend(&self, hosts: &mut EngineHosts) -> Result<(), SetupError> {
-        hosts.run_all("prepare keepalived's unit", &format!("{DROP_IN}; {ADD_DROP_IN}")).map(drop)
+        hosts.run_all("prepare keepalived's unit", &keepalived::prepare()).map(drop)
     }
 
-    fn stop(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
-        // A backup would take over from a master that has gone.
-        for is_master in [false, true] {
-            hosts.run("stop keepalived", |node| {
-                (holds_any(state, node) == is_master).then(|| KILL.to_owned())
-            })?;
-        }
+    fn stop_standbys(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
+        hosts
+            .run("stop keepalived", |node| {
+                (!holds_any(state, node)).then(|| keepalived::stop_standby(&state.desired))
+            })
+            .map(drop)
+    }
+
+    fn stop_holders(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
+        // Where several nodes are masters, each is a backup of the others. So no disk may delay one of the kills.
         let script = |node: &str| {
-            let leftovers: String =
-                addresses(state, node).map(|(it, is_held)| remove_leftovers(&it, is_held)).collect();
-            Some(format!("{leftovers}{DROP_IN}; {CLEAN_UP}; {REMOVE_DROP_IN}"))
+            Some(format!(
+                "{}\n{}",
+                keepalived::stop(&state.desired, &held_by(state, node)),
+                record(TakeoverStage::Retired)
+            ))
         };
-        hosts.run("remove what keepalived has left", script).map(drop)
+        hosts.run("stop keepalived", script).map(drop)
     }
 
     fn start(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
@@ -162,26 +136,12 @@ impl FormerEngine for Keepalived {
                 }
             }
         }
-        let script = |node: &str| {
-            Some(
-                addresses(state, node)
-                    .filter(|it| it.1)
-                    .map(|it| pass_routes(&it.0, OWN_ROUTES, ITS_ROUTES))
-                    .collect(),
-            )
-        };
+        let script = |node: &str| Some(keepalived::pass_routes(&state.desired, &held_by(state, node)));
         hosts.run("leave the routes to keepalived", script).map(drop)
     }
 
     fn resume(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
-        let script = |node: &str| {
-            // keepalived has these on its virtual interfaces.
-            let copies = addresses(state, node)
-                .filter(|(it, _)| it.mac().is_some())
-                .map(|(it, _)| remove_address(&it));
-            Some(format!("{}{DROP_IN}; {REMOVE_DROP_IN}; {START}", copies.collect::<String>()))
-        };
-        hosts.run("start keepalived", script).map(drop)
+        hosts.run_all("start keepalived", &keepalived::resume(&state.desired)).map(drop)
     }
 }
 
@@ -189,16 +149,31 @@ fn holds_any(state: &ClusterState, node: &str) -> bool {
     state.holders.values().any(|it| it == node)
 }
 
+fn held_by(state: &ClusterState, node: &str) -> BTreeSet<String> {
+    state.holders.iter().filter(|(_, holder)| *holder == node).map(|(name, _)| name.clone()).collect()
+}
+
 /// Each address resource that has a holder, and whether that is this node.
 fn addresses<'a>(state: &'a ClusterState, node: &'a str) -> impl Iterator<Item = (Resource, bool)> + 'a {
-    let all = state.desired.resources.iter().map(|it| state.desired.whole(it).into_owned());
-    all.filter(|it| it.kind == Some(Kind::Address))
-        .filter_map(move |it| state.holders.get(&it.name).map(|holder| (it, holder == node)))
+    keepalived::addresses(&state.desired).filter_map(move |resource| {
+        state.holders.get(&resource.name).map(|holder| (resource, holder == node))
+    })
 }
 
 /// An address that keepalived has got since the import would stay where it is for good.
 fn unknown_addresses(hosts: &mut EngineHosts, state: &ClusterState) -> Result<Vec<String>, SetupError> {
     let dumps = hosts.run_all("read keepalived's state", DUMP)?;
+    for (node, dump) in hosts.names.iter().zip(&dumps) {
+        if !dump.is_empty() && instances(dump).next().is_none() {
+            let message = format!(
+                "{node}: keepalived writes no VRRP instance to keepalived.data, so its state is unknown"
+            );
+            return Err(refusal(
+                message,
+                "remove data_use_instance and state_file_location from keepalived.conf, and reload keepalived",
+            ));
+        }
+    }
     let served = dumps.iter().flat_map(|it| master_addresses(it));
     let unknown = served.filter(|address| {
         state.desired.resources.iter().all(|it| state.desired.whole(it).address() != Some(*address))
@@ -217,7 +192,8 @@ fn mismatches(state: &ClusterState, node: &str, dump: &str) -> Vec<(String, bool
         .filter(|it| state.is_election(it.0))
         .map(|(name, holder)| (name.clone(), holder == node));
     let undecided = elections.filter(|(name, is_held)| {
-        *is_held && dump.is_empty() || instances(dump).any(|it| it.name == name && it.is_master != *is_held)
+        *is_held && instances(dump).next().is_none()
+            || instances(dump).any(|it| it.name == name && it.is_master != *is_held)
     });
     wrong.map(|(it, is_held)| (it.name, is_held)).chain(undecided).collect()
 }
@@ -241,49 +217,4 @@ fn master_addresses(dump: &str) -> Vec<std::net::IpAddr> {
     let masters = instances(dump).filter(|it| it.is_master).map(|it| it.text);
     let lines = masters.flat_map(str::lines).filter(|it| it.contains(" scope ") && !it.contains(" proto "));
     lines.filter_map(|it| it.trim().split([' ', '/']).next()?.parse().ok()).collect()
-}
-
-fn remove_address(resource: &Resource) -> String {
-    let address = resource.parameters.get("address").map(Value::to_string).unwrap_or_default();
-    format!("ip address del {} dev {} || :\n", quoted(&address), quoted(resource.interface()))
-}
-
-fn words(text: &str) -> String {
-    text.split_whitespace().map(|it| quoted(it) + " ").collect()
-}
-
-/// Gives the routes another protocol, without a moment in which they are missing. Only IPv4 can have both.
-fn pass_routes(resource: &Resource, from: u8, to: u8) -> String {
-    let script =
-        |text: &String| match (text.parse::<Route>().is_ok_and(|it| it.destination.is_ipv6()), words(text)) {
-            (true, route) => format!("ip -6 route replace {route} proto {to} || :\n"),
-            (false, route) if from == ITS_ROUTES => format!("ip route del {route} proto {from} || :\n"),
-            (false, _) => String::new(),
-        };
-    resource.parameters.get("routes").map_or(&[][..], Value::list).iter().map(script).collect()
-}
-
-fn remove_leftovers(resource: &Resource, is_held: bool) -> String {
-    let mut script =
-        if is_held { pass_routes(resource, ITS_ROUTES, OWN_ROUTES) } else { remove_address(resource) };
-    for text in resource.parameters.get("rules").map_or(&[][..], Value::list) {
-        let is_ipv6 = text
-            .parse::<RoutingRule>()
-            .ok()
-            .and_then(|it| it.is_ipv6)
-            .or(resource.address().map(|it| it.is_ipv6()));
-        script += &format!(
-            "ip -{} rule del {} protocol {ITS_ROUTES} || :\n",
-            if is_ipv6 == Some(true) { 6 } else { 4 },
-            words(text)
-        );
-    }
-    if let Some(mac) = resource.mac() {
-        let (mac, parent) =
-            (mac.map(|it| format!("{it:02x}")).join(":"), quoted(&format!("@{} ", resource.interface())));
-        script += &format!(
-            "for link in $(ip -brief link show type macvlan | grep -F {parent} | grep -F {mac} | cut -d@ -f1); do ip link del dev $link; done\n"
-        );
-    }
-    script
 }

@@ -1,15 +1,18 @@
-//! `ringbeat cluster takeover`: the preview and the confirmation. `exchange` has the order of the steps, and each engine its host steps.
+//! `ringbeat cluster takeover`: the preview and the confirmation. `exchange` carries out the steps.
 
 mod exchange;
 mod hosts;
 mod keepalived;
+mod members;
 mod pacemaker;
+mod presence;
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use ringbeat_admin::outlook::{Outlook, short_list};
 use ringbeat_admin::span::Span;
+use ringbeat_core::node::admin::migration::{EngineKind, ResourceOwner};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Kind};
 use ringbeat_core::policy::scene::{holders, is_cloned};
@@ -35,7 +38,7 @@ pub(crate) struct TakeoverOptions {
     /// Do not ask for confirmation; required in scripts.
     #[arg(long)]
     yes: bool,
-    /// Go on although the engines disagree, so that resources may move; or end an unfinished takeover without all nodes.
+    /// Go on despite the warnings of the preview, so that resources may move; or repeat an unfinished takeover without all nodes.
     #[arg(long)]
     force: bool,
     /// Log in as this user, who needs passwordless sudo [default: as ssh does].
@@ -49,21 +52,21 @@ pub(crate) struct TakeoverOptions {
 /// The cluster when the command begins.
 struct ClusterState {
     desired: Desired,
+    owner: ResourceOwner,
     status: Status,
     /// The node of each address, of each service in a group with one, and of each VRRP instance without one.
     holders: BTreeMap<String, String>,
-    /// The nodes that were lost during the takeover.
+    /// The nodes that were lost during an earlier run.
     absent: Vec<String>,
     is_forced: bool,
 }
 
 /// The host steps for one engine. Each can be repeated.
 trait FormerEngine {
-    /// Also that of its unit.
-    fn name(&self) -> &'static str;
-    fn units(&self) -> &'static str;
-    /// A script that succeeds where it runs.
-    fn runs_script(&self) -> String;
+    fn kind(&self) -> EngineKind;
+    fn name(&self) -> &'static str {
+        self.kind().name()
+    }
     /// Whether it might stop the resources if it started while a node is down.
     fn needs_all_nodes(&self) -> bool;
     /// Adds the holders that a trial cannot observe.
@@ -79,8 +82,12 @@ trait FormerEngine {
     ) -> Result<Vec<String>, SetupError>;
     /// Prepares its stop, while it still runs.
     fn suspend(&self, hosts: &mut EngineHosts) -> Result<(), SetupError>;
-    /// Ends it, and leaves the resources running.
-    fn stop(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError>;
+    /// Stops it where it would take over from a holder.
+    fn stop_standbys(&self, _: &mut EngineHosts, _: &ClusterState) -> Result<(), SetupError> {
+        Ok(())
+    }
+    /// Stops it on the other nodes, and leaves the resources running.
+    fn stop_holders(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError>;
     /// Returns once it has the resources where they are.
     fn start(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError>;
     /// Lets it fail over again.
@@ -110,16 +117,61 @@ fn absent_nodes(cluster: &Cluster<'_>) -> Result<Vec<String>, Failure> {
     Ok(nodes.filter(|it| !it.member && !it.witness).map(|it| it.name).collect())
 }
 
+impl TakeoverOptions {
+    const fn aim(&self) -> ResourceOwner {
+        if self.undo { ResourceOwner::Former } else { ResourceOwner::Ringbeat }
+    }
+}
+
+/// What an earlier run has left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EarlierRun {
+    Nothing,
+    EndedByDaemons,
+    Unfinished,
+}
+
+/// Waits until the daemons have ended an earlier run.
+fn end_earlier_run(cluster: &Cluster<'_>, options: &TakeoverOptions) -> Result<EarlierRun, Failure> {
+    let answers = members::without_command(cluster)?;
+    let has_owner: bool = ResourceOwner::of(cluster.desired()?.migration_phase()).is_some();
+    let has_stage: bool = answers.values().any(|answer| answer.stage.is_some());
+    if has_owner && !answers.values().any(|answer| answer.is_unfinished()) {
+        return Ok(if has_stage { EarlierRun::EndedByDaemons } else { EarlierRun::Nothing });
+    }
+    if !has_stage {
+        let absent: Vec<String> = absent_nodes(cluster)?;
+        if options.check || !absent.is_empty() && !options.force {
+            return Err(refusal(
+                "a takeover by an earlier release has not ended",
+                "run the command without --check; add --force if a node is down",
+            )
+            .into());
+        }
+        cluster.output.confirm("This ends the unfinished takeover of an earlier release.\n", options.yes)?;
+        let (mut hosts, engine) = EngineHosts::connect(cluster, options, &absent)?;
+        engine.suspend(&mut hosts)?;
+        hosts.infer_stages()?;
+    }
+    members::await_owner(cluster, options.timeout.0);
+    Ok(EarlierRun::Unfinished)
+}
+
 impl ClusterState {
-    fn read(cluster: &Cluster<'_>, options: &TakeoverOptions) -> Result<Self, Failure> {
+    fn read(cluster: &Cluster<'_>, options: &TakeoverOptions, earlier: EarlierRun) -> Result<Self, Failure> {
         let absent = absent_nodes(cluster)?;
         if absent.is_empty() && !wait(cluster, None, options.timeout)?.0 {
             return Err(refusal("the cluster has pending actions", "see `ringbeat mon`").into());
         }
         let view = cluster.view()?;
         let desired = view.desired()?.clone();
-        let is_unfinished = desired.migration.is_some() && (options.undo || !desired.is_trial());
-        if !(absent.is_empty() || is_unfinished && options.force) {
+        let Some(owner) = ResourceOwner::of(desired.migration_phase()) else {
+            let help = "start ringbeatd of this release on all nodes; `ringbeat cluster recover --help` covers nodes that are gone for good";
+            return Err(refusal("the daemons cannot end the unfinished takeover", help).into());
+        };
+        let has_reached_aim: bool = owner == options.aim() && earlier != EarlierRun::Nothing;
+        let is_unfinished: bool = earlier == EarlierRun::Unfinished || options.undo && desired.is_trial();
+        if !(absent.is_empty() || has_reached_aim || is_unfinished && options.force) {
             let help = if is_unfinished {
                 "start ringbeatd on all nodes; if they are down, add --force"
             } else {
@@ -128,8 +180,14 @@ impl ClusterState {
             return Err(refusal(format!("{}: not a cluster member", short_list(absent)), help).into());
         }
         let status = view.known_status()?.clone();
-        let mut state =
-            Self { holders: holders(&desired, &status), desired, status, absent, is_forced: options.force };
+        let mut state = Self {
+            holders: holders(&desired, &status),
+            desired,
+            owner,
+            status,
+            absent,
+            is_forced: options.force,
+        };
         let is_kept = |name: &String| {
             let group = state.desired.groups.iter().find(|it| it.members.contains(name));
             match state.kind(name) {
@@ -170,24 +228,32 @@ impl ClusterState {
 }
 
 pub(crate) fn run(cluster: Cluster<'_>, options: &TakeoverOptions) -> Result<Exit, Failure> {
-    let mut state = ClusterState::read(&cluster, options)?;
-    if state.desired.migration.is_none() && !options.undo {
+    let earlier: EarlierRun = end_earlier_run(&cluster, options)?;
+    let mut state = ClusterState::read(&cluster, options, earlier)?;
+    if state.desired.migration.is_none() && !options.undo && earlier == EarlierRun::Nothing {
         return Err(
             refusal("the cluster is not in a trial", "begin with `ringbeat cluster trial FILE`").into()
         );
     }
     let (mut hosts, engine) = EngineHosts::connect(&cluster, options, &state.absent)?;
-    if options.undo && engine.needs_all_nodes() && !state.absent.is_empty() {
+    if options.undo && state.owner != options.aim() && engine.needs_all_nodes() && !state.absent.is_empty() {
         return Err(refusal(
             format!("{} needs all nodes for its start", engine.name()),
-            "finish the takeover, without --undo",
+            "start the absent nodes; Ringbeat runs the resources meanwhile",
         )
         .into());
     }
     engine.find_holders(&mut hosts, &mut state)?;
-    let mut report = TakeoverReport::new(&state, &mut hosts, engine, options.undo)?;
+    let mut report = TakeoverReport::new(&cluster, &state, &mut hosts, engine, options.undo)?;
+    let mut is_refused = !report.objections.is_empty() && !options.force;
+    if options.check && !options.undo {
+        // The takeover itself begins with this test, and --force does not skip it.
+        let errors: Vec<String> =
+            members::fencing_errors(&cluster, &state.desired, &hosts.names, hosts.timeout)?;
+        is_refused |= !errors.is_empty();
+        report.objections.extend(errors);
+    }
     let preview = report.preview(options.undo);
-    let is_refused = !report.objections.is_empty() && !options.force;
     if options.check {
         cluster.output.value(&report, |_, _| preview + "Nothing was changed (--check).\n")?;
         return Ok(if is_refused { Exit::NotAsWanted } else { Exit::Fine });
@@ -199,21 +265,20 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &TakeoverOptions) -> Result<Exi
     }
     cluster.output.confirm(&preview, options.yes)?;
     if !options.yes {
-        let before = std::mem::replace(&mut state, ClusterState::read(&cluster, options)?);
+        let before = std::mem::replace(&mut state, ClusterState::read(&cluster, options, earlier)?);
         engine.find_holders(&mut hosts, &mut state)?;
         if before.desired != state.desired
-            || TakeoverReport::new(&state, &mut hosts, engine, options.undo)?.preview(options.undo) != preview
+            || TakeoverReport::new(&cluster, &state, &mut hosts, engine, options.undo)?.preview(options.undo)
+                != preview
         {
             return Err(refusal("the cluster has changed since the preview", "run the command again").into());
         }
     }
-    let exchange = EngineExchange::new(cluster, state, hosts, engine, options.timeout)?;
+    EngineExchange::new(cluster, state, hosts, engine)?.run(options.aim())?;
     let last = if options.undo {
-        exchange.undo()?;
         report.outcome = "undone";
         format!("{} runs the resources again, and Ringbeat is on trial.\n", report.engine)
     } else {
-        exchange.take_over()?;
         report.outcome = "taken_over";
         "Ringbeat runs the resources. `ringbeat cluster drill` tests their failover.\n".to_owned()
     };
@@ -223,19 +288,24 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &TakeoverOptions) -> Result<Exi
 
 impl TakeoverReport {
     fn new(
+        cluster: &Cluster<'_>,
         state: &ClusterState,
         hosts: &mut EngineHosts,
         engine: &dyn FormerEngine,
         is_undo: bool,
-    ) -> Result<Self, SetupError> {
+    ) -> Result<Self, Failure> {
         let ClusterState { desired, status, .. } = state;
         let is_service = |name: &String| {
             state.kind(name) == Some(Kind::Service)
                 && !(state.is_election(name) && state.holders.contains_key(name))
         };
-        let mut objections = if is_undo { Vec::new() } else { state.disagreements(status) };
-        // An unfinished takeover has passed these.
-        if if is_undo { desired.migration.is_none() } else { desired.is_trial() } {
+        let mut objections: Vec<String> = Vec::new();
+        if !is_undo && desired.is_trial() {
+            objections = state.disagreements(status);
+            objections.extend(members::absent_witnesses(cluster)?);
+        }
+        // A run that the daemons have completed has passed these.
+        if is_undo != desired.is_trial() {
             objections.extend(engine.objections(hosts, state, is_undo)?);
         }
         Ok(Self {
@@ -264,7 +334,7 @@ impl TakeoverReport {
             self.services.iter().map(|name| format!("  {name} {}", if is_undo { "stops" } else { "starts" })),
         );
         lines.extend(self.objections.iter().map(|it| format!("warning: {it}")));
-        lines.push("Nothing fails over until the command has ended.".to_owned());
+        lines.push("Failover pauses until the command has ended or a node is lost.".to_owned());
         lines.iter().map(|it| one_line(it) + "\n").collect()
     }
 }

@@ -1,13 +1,17 @@
-//! Pacemaker stops and starts in maintenance mode, which leaves its resources running.
+//! The command's steps for Pacemaker, and its objections.
 
 use std::thread::sleep;
 use std::time::Duration;
 
+use ringbeat_admin::former_engine::pacemaker::{self, IN_CIB_DIRECTORY};
+use ringbeat_admin::former_engine::{quoted, record};
 use ringbeat_admin::replacement::handler_bans;
+use ringbeat_admin::resource_index::ResourceIndex;
+use ringbeat_core::node::admin::migration::{EngineKind, TakeoverStage};
 use ringbeat_core::policy::desired::{Desired, Kind, Meta};
 use ringbeat_import::cib::{Cib, CibOptions};
 
-use super::hosts::{EngineHosts, quoted};
+use super::hosts::{EngineHosts, REVOKED};
 use super::{ClusterState, FormerEngine, refusal};
 use crate::poll;
 use crate::setup::error::SetupError;
@@ -16,32 +20,23 @@ const POLL: Duration = Duration::from_secs(1);
 /// Attributes reach the CIB a moment after they are set.
 const PREVIEW_TRIES: usize = 5;
 
-const IN_CIB_DIRECTORY: &str = "cd /var/lib/pacemaker/cib";
-/// Without cib.xml, Pacemaker would load an archive from before maintenance mode.
-const RETIRE: &str = r#"for archive in cib-*.raw*; do [ ! -e "$archive" ] || mv "$archive" "retired-$archive"; done
-    [ ! -e cib.xml ] || mv --backup=numbered cib.xml retired.xml; rm -f cib.xml.sig; sync ."#;
-const MAINTENANCE: &str = "crm_attribute --name maintenance-mode";
-/// It refuses a manual stop, and sbd.service needs its watchdog.
-const STOP_SBD: &str = "if systemctl is-active --quiet ringbeat-sbd; then
-        systemctl disable ringbeat-sbd; kill $(cat /run/sbd.pid)
-        while systemctl is-active --quiet ringbeat-sbd; do sleep 0.2; done
-    fi";
+/// A quorum device that works votes within this time.
+const VOTES_TIMEOUT: Duration = Duration::from_secs(90);
+/// With fewer disks, the loss of one is the loss of sbd's majority.
+const SBD_DISKS_MIN: usize = 3;
+/// From this version on, maintenance mode covers every resource.
+const WHOLE_MAINTENANCE: [u32; 3] = [2, 0, 4];
+
+const ALL_VOTES: &str = r#"corosync-quorumtool -s | awk '/^Expected votes:/ { all = $3 } /^Total votes:/ { have = $3 }
+    END { if (all == "" || have + 0 < all + 0) { print "it has " have + 0 " of " all + 0 "; is the quorum device connected?"; exit 1 } }' >&2"#;
 const PREVIEW: &str = r#"crm_resource --wait; copy=$(mktemp); trap 'rm -f "$copy"' EXIT; cibadmin --query >"$copy"
     CIB_file=$copy crm_attribute --name maintenance-mode --delete; crm_simulate --xml-file "$copy" --run"#;
 
 pub(super) struct Pacemaker;
 
 impl FormerEngine for Pacemaker {
-    fn name(&self) -> &'static str {
-        "pacemaker"
-    }
-
-    fn units(&self) -> &'static str {
-        "pacemaker corosync corosync-qdevice corosync-notifyd"
-    }
-
-    fn runs_script(&self) -> String {
-        "systemctl is-active --quiet pacemaker && command -v cibadmin >/dev/null".to_owned()
+    fn kind(&self) -> EngineKind {
+        EngineKind::Pacemaker
     }
 
     fn needs_all_nodes(&self) -> bool {
@@ -92,7 +87,19 @@ impl FormerEngine for Pacemaker {
                 )
                 .collect());
         }
+        for version in hosts.run_all("read Pacemaker's version", "crm_attribute --version")? {
+            if let Some(name) = outside_maintenance(&cib.desired, &version) {
+                let message = format!(
+                    "Pacemaker before 2.0.4 would stop {name}, whose meta attributes override maintenance mode"
+                );
+                return Err(refusal(
+                    message,
+                    "delete is-managed=true and maintenance=false in the CIB, and convert it again",
+                ));
+            }
+        }
         let mut objections = outdated(own, &cib.desired);
+        objections.extend(few_sbd_disks(own));
         objections.extend(
             (cib.desired.cluster.maintenance_mode
                 && hosts.run_once("read a file", r#"[ -e "$former" ] || echo new"#)? == "new")
@@ -102,32 +109,22 @@ impl FormerEngine for Pacemaker {
     }
 
     fn suspend(&self, hosts: &mut EngineHosts) -> Result<(), SetupError> {
-        let script = format!(
-            r#"runs || exit 0
-            [ "$({MAINTENANCE} --query --quiet)" = true ] || {{ crm_resource --wait; {MAINTENANCE} --update true; crm_resource --wait; }}"#
-        );
-        hosts.run_once("put Pacemaker into maintenance mode", &script).map(drop)
+        hosts.run_once("put Pacemaker into maintenance mode", &pacemaker::suspend()).map(drop)
     }
 
-    fn stop(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
-        hosts.run_all("stop Pacemaker", "systemctl stop pacemaker")?;
-        hosts.run_all("stop Corosync", &format!("systemctl stop corosync; {IN_CIB_DIRECTORY}; {RETIRE}"))?;
-        if state.desired.fence_devices.iter().any(|it| it.agent.ends_with("sbd")) {
-            hosts.run_all("start sbd", "systemctl enable --now ringbeat-sbd")?;
-        }
-        Ok(())
+    fn stop_holders(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
+        hosts.run_all("stop Pacemaker", pacemaker::STOP)?;
+        hosts
+            .run_all(
+                "stop Corosync",
+                &format!("{}\n{}", pacemaker::stop_corosync(&state.desired), record(TakeoverStage::Retired)),
+            )
+            .map(drop)
     }
 
     fn start(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
-        // Someone may have started it with an empty CIB.
-        let restore = format!(
-            "{IN_CIB_DIRECTORY}; [ ! -e retired.xml ] || {{ systemctl stop pacemaker; rm -f cib.xml.sig; mv retired.xml cib.xml; }}"
-        );
-        hosts.run_all("start Corosync", &format!("{restore}; {STOP_SBD}; systemctl start corosync"))?;
-        hosts.run_all(
-            "start Pacemaker",
-            r#"for unit in $(grep corosync- "$former") pacemaker; do systemctl start $unit; done"#,
-        )?;
+        hosts.run_all("start Corosync", &pacemaker::start_corosync())?;
+        hosts.run_all("start Pacemaker", pacemaker::START)?;
         let timeout = hosts.timeout;
         let read_joined = || {
             let cib = read_cib(hosts, "cibadmin --query")?;
@@ -135,7 +132,19 @@ impl FormerEngine for Pacemaker {
                 cib.has_status && cib.desired.nodes.iter().all(|node| cib.status.is_online(&node.name));
             if have_all_joined { Ok(cib) } else { Err(refusal("not all nodes have joined Pacemaker", "")) }
         };
-        let cib = poll::retry_while(timeout, POLL, read_joined, Result::is_err)?;
+        // Once the daemons have revoked the claim, no step can succeed.
+        let is_pending = |result: &Result<Cib, SetupError>| {
+            result.as_ref().is_err_and(|error| !error.to_string().contains(REVOKED))
+        };
+        let cib = poll::retry_while(timeout, POLL, read_joined, is_pending)?;
+        hosts.run_once("mark Pacemaker's maintenance mode", &pacemaker::mark())?;
+        let count_votes = || hosts.run_all("get all of Corosync's votes", ALL_VOTES);
+        if let Err(error) = poll::retry_while(timeout.min(VOTES_TIMEOUT), POLL, count_votes, Result::is_err) {
+            if !state.is_forced {
+                return Err(error);
+            }
+            hosts.warnings.push(format!("Pacemaker may lack quorum after a failure: {error}"));
+        }
         hosts.run("copy the node attributes", |node| Some(attribute_commands(state, node)))?;
         let mut actions = Vec::new();
         for _ in 0..PREVIEW_TRIES {
@@ -150,7 +159,7 @@ impl FormerEngine for Pacemaker {
     }
 
     fn resume(&self, hosts: &mut EngineHosts, _: &ClusterState) -> Result<(), SetupError> {
-        hosts.run_once("end Pacemaker's maintenance mode", &format!("{MAINTENANCE} --delete")).map(drop)
+        hosts.run_once("end Pacemaker's maintenance mode", &pacemaker::resume()).map(drop)
     }
 }
 
@@ -160,6 +169,40 @@ fn read_cib(hosts: &mut EngineHosts, script: &str) -> Result<Cib, SetupError> {
         .map_err(|error| refusal(error.to_string(), &error.help))?;
     cib.keep_lone_node_serving();
     Ok(cib)
+}
+
+/// A resource that this version, as its tools print it, manages even in maintenance mode.
+fn outside_maintenance<'a>(present: &'a Desired, version: &str) -> Option<&'a String> {
+    let numbers: Vec<u32> = version
+        .split_whitespace()
+        .nth(1)?
+        .split(['.', '-', '+'])
+        .map_while(|part| part.parse().ok())
+        .collect();
+    let index = ResourceIndex::new(present);
+    let mut names = present.resources.iter().map(|resource| &resource.name);
+    names.find(|name| {
+        let meta = index.meta(name);
+        numbers[..] < WHOLE_MAINTENANCE[..]
+            && meta.is_managed == Some(true)
+            && meta.maintenance == Some(false)
+    })
+}
+
+/// Under Pacemaker, sbd survives the loss of its disks while the cluster is healthy.
+fn few_sbd_disks(desired: &Desired) -> Vec<String> {
+    let mut objections: Vec<String> = Vec::new();
+    for device in desired.fence_devices.iter().filter(|device| device.agent.ends_with("sbd")) {
+        let disks: String = device.parameters.get("devices").map(ToString::to_string).unwrap_or_default();
+        let count: usize = disks.split([',', ';']).filter(|disk| !disk.trim().is_empty()).count();
+        if count < SBD_DISKS_MIN {
+            objections.push(format!(
+                "{} has fewer than three SBD disks; without Pacemaker, the loss of one disk resets all nodes",
+                device.name
+            ));
+        }
+    }
+    objections
 }
 
 /// The entries of Pacemaker's list that Ringbeat's lacks, or has in another form.
@@ -252,4 +295,31 @@ fn transition(output: &str, cib: &Cib) -> Vec<String> {
         .filter(|words| !matches!(words[..], ["Start", id, ..] if !is_resource(id)))
         .map(|it| it.join(" "))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_pacemaker_with_a_resource_outside_maintenance_is_found() {
+        let text = "resource = [{ name = 'web' }, { name = 'db', meta = { is_managed = true, maintenance = false } }]";
+        let desired: Desired = toml::from_str(text).unwrap();
+        for (version, is_old) in
+            [("1.1.23-1.el7", true), ("2.0.3", true), ("2.0.4+20200616", false), ("2.1.5", false)]
+        {
+            let found = outside_maintenance(&desired, &format!("Pacemaker {version}\nWritten by"));
+            assert_eq!(found.map(String::as_str), is_old.then_some("db"), "{version}");
+        }
+    }
+
+    #[test]
+    fn sbd_needs_three_disks() {
+        for (disks, count) in [("/dev/a", 1), ("/dev/a,/dev/b,", 1), ("/dev/a,/dev/b,/dev/c", 0)] {
+            let text = format!(
+                "fence_device = [{{ name = 'pill', agent = 'fence_sbd', parameters.devices = '{disks}' }}]"
+            );
+            assert_eq!(few_sbd_disks(&toml::from_str(&text).unwrap()).len(), count, "{disks}");
+        }
+    }
 }

@@ -1,0 +1,127 @@
+//! What the command asks the daemons: how far they are, and whether fencing and quorum would allow a failover.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use ringbeat_admin::former_engine::{TakeoverAnswer, TakeoverQuery};
+use ringbeat_admin::states::{FencingOutcome, StoreState};
+use ringbeat_control::InspectionReport;
+use ringbeat_core::node::admin::migration::ResourceOwner;
+use ringbeat_core::policy::desired::Desired;
+
+use super::refusal;
+use crate::cluster::{Cluster, POLL_INTERVAL};
+use crate::failure::Failure;
+use crate::poll;
+
+/// A daemon notices within this time that a command has ended.
+const COMMAND_WAIT: Duration = Duration::from_secs(2);
+/// Without a store, the daemons have done what they can by then.
+const STORE_WAIT: Duration = Duration::from_secs(15);
+
+/// By node. A witness and a daemon of an earlier release have none.
+pub(super) type MemberAnswers = BTreeMap<String, TakeoverAnswer>;
+
+/// None if a member has not answered in time.
+pub(super) fn ask(cluster: &Cluster<'_>, query: &TakeoverQuery) -> Result<Option<MemberAnswers>, Failure> {
+    let report: InspectionReport = cluster.client()?.inspect(&query.encode())?;
+    let mut texts: BTreeMap<String, String> = BTreeMap::new();
+    for finding in report.findings {
+        texts.entry(finding.node).or_default().push_str(&finding.what);
+    }
+    let answers = texts.into_iter().filter_map(|(node, text)| Some((node, TakeoverAnswer::decode(&text)?)));
+    Ok(report.silent.is_empty().then(|| answers.collect()))
+}
+
+/// The answers, unless another command is taking steps.
+pub(super) fn without_command(cluster: &Cluster<'_>) -> Result<MemberAnswers, Failure> {
+    let mut answers = MemberAnswers::new();
+    poll::until::<Failure>(COMMAND_WAIT, POLL_INTERVAL, || {
+        answers = ask(cluster, &TakeoverQuery::default())?.unwrap_or_default();
+        Ok(!answers.values().any(|answer| answer.has_command))
+    })?;
+    match answers.iter().find(|(_, answer)| answer.has_command) {
+        Some((node, _)) => {
+            Err(refusal(format!("another takeover is running on {node}"), "wait until it has ended").into())
+        }
+        None => Ok(answers),
+    }
+}
+
+/// Waits until the daemons have put an engine in charge. None if they have not, or a host step of theirs fails.
+pub(super) fn await_owner(cluster: &Cluster<'_>, timeout: Duration) -> Option<ResourceOwner> {
+    cluster.output.narrate(|_| "Waiting for the daemons to end the unfinished steps\n".to_owned());
+    let mut owner: Option<ResourceOwner> = None;
+    let mut hopeful_at: Instant = Instant::now();
+    let mut is_over = || -> Result<bool, Failure> {
+        if hopeful_at.elapsed() > STORE_WAIT {
+            return Ok(true);
+        }
+        let mut client = cluster.client()?;
+        let has_store: bool = StoreState::of(&client.state(None)?.standing) == StoreState::Settled;
+        let is_fencing: bool = client
+            .failover()?
+            .fencings
+            .iter()
+            .any(|fencing| FencingOutcome::of(&fencing.outcome) == FencingOutcome::Pending);
+        let Some(answers) = ask(cluster, &TakeoverQuery::default())?.filter(|answers| !answers.is_empty())
+        else {
+            return Ok(false);
+        };
+        if has_store || is_fencing {
+            hopeful_at = Instant::now();
+        }
+        let phase = cluster.desired()?.migration_phase();
+        if has_store && answers.values().all(|answer| answer.phase == phase && !answer.is_unfinished()) {
+            owner = ResourceOwner::of(phase);
+        }
+        for (node, answer) in &answers {
+            if let Some(error) = &answer.step_error {
+                cluster.output.warn(&format!("{node}: {error}"));
+                return Ok(true);
+            }
+        }
+        Ok(owner.is_some())
+    };
+    // This node's daemon may be restarting.
+    poll::retry_while(timeout, POLL_INTERVAL, || is_over().unwrap_or(false), |is_over| !is_over);
+    owner
+}
+
+/// The errors of the fence devices. The nodes test in turn, because many devices allow one session.
+pub(super) fn fencing_errors(
+    cluster: &Cluster<'_>,
+    desired: &Desired,
+    nodes: &[String],
+    timeout: Duration,
+) -> Result<Vec<String>, Failure> {
+    let id: u64 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+    let mut errors: Vec<String> = Vec::new();
+    for node in nodes.iter().filter(|_| has_devices(desired)) {
+        let query = TakeoverQuery { tester: Some(node.clone()), id };
+        let mut found: Option<Vec<String>> = None;
+        poll::until::<Failure>(timeout, POLL_INTERVAL, || {
+            let Some(mut answers) = ask(cluster, &query)? else { return Ok(false) };
+            found = match answers.remove(node) {
+                Some(answer) => answer.fencing_errors,
+                None => Some(vec!["its daemon is absent, or too old to test the devices".to_owned()]),
+            };
+            Ok(found.is_some())
+        })?;
+        let found: Vec<String> = found.unwrap_or_else(|| vec!["the test has not ended in time".to_owned()]);
+        errors.extend(found.iter().map(|error| format!("{node} could not fence: {error}")));
+    }
+    Ok(errors)
+}
+
+pub(super) const fn has_devices(desired: &Desired) -> bool {
+    desired.cluster.stonith_enabled && !desired.fence_devices.is_empty()
+}
+
+/// A witness takes no step, but the next failover may need its vote.
+pub(super) fn absent_witnesses(cluster: &Cluster<'_>) -> Result<Vec<String>, Failure> {
+    let absent = cluster.client()?.quorum()?.nodes.into_iter().filter(|node| node.witness && !node.member);
+    Ok(absent
+        .map(|node| format!("the witness {} is absent, so a failover may lack quorum", node.name))
+        .collect())
+}
