@@ -13,7 +13,7 @@ use crate::world::plan::{Fault, MS};
 use crate::world::provider::ProviderKind;
 use crate::world::story::Deed;
 
-const ADDRESS: &str = "[[resource]]\nname = 'ip'\nkind = 'address'\nparameters = { address = '192.0.2.1/24', interface = 'eth0' }\n";
+pub(super) const ADDRESS: &str = "[[resource]]\nname = 'ip'\nkind = 'address'\nparameters = { address = '192.0.2.1/24', interface = 'eth0' }\n";
 
 fn seed(number: u64) -> Seed {
     let mut dice = SplitMix::new(number.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x686f_6c64);

@@ -3,6 +3,7 @@
 mod bursts;
 mod coordinator;
 mod devices;
+mod engine_change;
 mod gateways;
 mod grace;
 mod holds;

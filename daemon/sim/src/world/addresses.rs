@@ -63,8 +63,10 @@ impl World {
         let is_held = |entry: &GateEntry| is_handover && entry.gate() == SERVICE_GATE;
         let is_configured =
             |address: &IpAddr| gates.iter().any(|it| configured_address(it.0).addr() == *address);
-        host.addresses
-            .retain(|it, _| host.table.get(it).is_some_and(is_held) || is_handover && is_configured(it));
+        host.addresses.retain(|address, _| match host.table.get(address) {
+            None if self.upper.former.is_some() => true,
+            entry => entry.is_some_and(is_held) || is_handover && is_configured(address),
+        });
         host.table
             .values_mut()
             .filter(|it| !is_held(it))

@@ -221,7 +221,11 @@ impl World {
             NodeOutput::Query { question, .. } | NodeOutput::Validate { question, .. } => {
                 self.tell_failover(slot, NodeInput::Answer { question, findings: Vec::new() })
             }
-            NodeOutput::Unconfirmed(desired) => self.use_configuration(slot, &desired),
+            NodeOutput::EndMigration { base, phase } => self.propose_phase(slot, &base, phase, None),
+            NodeOutput::EngineStep(order) => self.begin_local_step(slot, order.step, !order.kept.is_empty()),
+            NodeOutput::Unconfirmed(desired) | NodeOutput::InForce(desired) => {
+                self.use_configuration(slot, &desired)
+            }
             NodeOutput::Draining(until_ns) => {
                 self.daemon(slot).restart.set_busy(until_ns);
                 self.continue_restart(slot);

@@ -45,7 +45,12 @@ impl World {
         let mut fate: Fate = self.fate(self.upper.story.devices);
         let is_busy: bool =
             order.action == Action::OnAgain && self.now_ns - BEGIN_NS < self.upper.story.refuses_power_on_ns;
-        if is_busy || order.parameters.contains_key(WRONG_PASSWORD) {
+        let lacks_corosync: bool = self
+            .upper
+            .former
+            .as_ref()
+            .is_some_and(|former| former.serves_fencing && former.running() >> slot & 1 == 0);
+        if is_busy || lacks_corosync || order.parameters.contains_key(WRONG_PASSWORD) {
             fate = Fate::Fails;
         }
         let wait_ns: u64 = if fate == Fate::Hangs { 2000 * MS } else { self.dice.within(5, 300) * MS };

@@ -331,6 +331,12 @@ impl World {
         if let Some(act) = self.daemon(slot).address_acts.remove(&order.id) {
             self.begin_action(slot, &act);
         }
+        // One mailbox carries both, so the phase of a takeover arrives before the orders that follow from it.
+        while self.upper.former.is_some()
+            && let Some(input) = self.daemon(slot).address_inputs.pop_front()
+        {
+            self.feed_addresses(slot, input);
+        }
         self.feed_addresses(slot, floating::Input::Order(order));
     }
 

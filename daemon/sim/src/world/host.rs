@@ -33,6 +33,8 @@ pub(crate) struct Host {
     pub(crate) gated: Option<(u32, u64)>,
     /// Each with whether it has Ringbeat's mark.
     pub(crate) addresses: BTreeMap<IpAddr, bool>,
+    /// The address that the former engine has added, until a daemon adopts it.
+    pub(crate) foreign: Option<IpAddr>,
     pub(crate) routes: BTreeSet<RoutingEntry>,
     pub(crate) macs: Vec<VirtualMac>,
     pub(crate) table: BTreeMap<IpAddr, GateEntry>,
@@ -41,7 +43,7 @@ pub(crate) struct Host {
 impl Default for Host {
     fn default() -> Self {
         let (addresses, routes, macs, table) = Default::default();
-        Self { ifindex: 2, outages: 0, gated: None, addresses, routes, macs, table }
+        Self { ifindex: 2, outages: 0, gated: None, foreign: None, addresses, routes, macs, table }
     }
 }
 
@@ -50,6 +52,10 @@ fn gate_of(address: IpAddr, kernel: &Kernel) -> Option<u8> {
 }
 
 impl Host {
+    pub(crate) fn is_foreign(&self, address: IpAddr) -> bool {
+        self.foreign == Some(address) && self.addresses.get(&address) == Some(&false)
+    }
+
     pub(crate) fn entries(&self) -> Vec<(IpAddr, GateEntry)> {
         self.table.iter().map(|(address, entry)| (*address, *entry)).collect()
     }
@@ -135,11 +141,16 @@ impl floating::Host for HostView<'_> {
         Ok(())
     }
 
-    fn check_free_on(&self, _address: IpAddr, _interface: &str) -> Result<(), String> {
-        Ok(())
+    fn check_free_on(&self, address: IpAddr, _interface: &str) -> Result<(), String> {
+        if self.host.is_foreign(address) {
+            Err(format!("{address} is this node's own address"))
+        } else {
+            Ok(())
+        }
     }
 
     fn adopt(&mut self, address: IpAddr, _interface: &str) -> bool {
+        self.host.foreign = None;
         self.host.addresses.get_mut(&address).map(|is_marked| *is_marked = true).is_some()
     }
 

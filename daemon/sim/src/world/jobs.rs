@@ -24,7 +24,9 @@ impl World {
         self.daemon(slot).agent_jobs.insert(order.id, order.clone());
         let longest_ns: u64 = match owner {
             Some(JobOwner::Device(_)) => return self.call_device(slot, order, false),
-            Some(JobOwner::DeviceTest(_)) => return self.call_device(slot, order, true),
+            Some(JobOwner::DeviceTest(_) | JobOwner::FencingTest) => {
+                return self.call_device(slot, order, true);
+            }
             Some(JobOwner::Adoption(key)) => {
                 let is_stop: bool = order.action == Action::Stop;
                 let found: Ended = self.look_at_left(slot, key, is_stop);

@@ -9,6 +9,7 @@ use ringbeat_core::node::admin::HostAction;
 
 use super::administrator::Administrator;
 use super::fence_devices::{DeviceCall, PowerSwitch};
+use super::former_engine::FormerEngine;
 use super::hands::Fate;
 use super::machine::Machine;
 use super::plan::{MS, Plan};
@@ -144,6 +145,7 @@ pub(crate) struct Upper {
     pub(crate) scripts: Vec<ScriptRun>,
     pub(crate) provider: Provider,
     pub(crate) switch: PowerSwitch,
+    pub(crate) former: Option<FormerEngine>,
     pub(crate) admin: Administrator,
     pub(crate) met: Met,
 }
@@ -168,6 +170,7 @@ impl Upper {
             provider: Provider::default(),
             switch: PowerSwitch::default(),
             admin: Administrator::default(),
+            former: None,
             met: Met::default(),
             story,
         }

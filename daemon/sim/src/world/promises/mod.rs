@@ -12,6 +12,7 @@ pub(crate) mod last_word;
 pub(crate) mod needless;
 pub(crate) mod nothing_old;
 pub(crate) mod notified;
+pub(crate) mod one_engine;
 pub(crate) mod operations;
 pub(crate) mod progress;
 pub(crate) mod single_active;
