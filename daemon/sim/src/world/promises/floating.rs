@@ -13,7 +13,10 @@ use crate::world::World;
 pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
     let (host, kernel) =
         (&world.upper.machines[usize::from(slot)].host, &world.nodes[usize::from(slot)].kernel);
-    if let Some(address) = host.addresses.keys().find(|it| !host.has_gate(**it, kernel)) {
+    // The addresses of a former engine have no gate.
+    if world.upper.former.is_none()
+        && let Some(address) = host.addresses.keys().find(|it| !host.has_gate(**it, kernel))
+    {
         return Some(("gated", format!("{address} is on the interface of {slot} without a gate")));
     }
     let doubles = host.addresses.keys().filter_map(|address| {

@@ -75,6 +75,10 @@ pub(crate) fn reset(world: &World, slot: u8) -> Option<Broken> {
 pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let (episode, failures, name) = (&world.facts.episode, &world.facts.failures, act.key.resource.as_str());
     let desired = world.facts.desired().filter(|_| matches!(act.task, Task::Stop | Task::Demote))?;
+    // In a trial a stop only forgets its resource, and in a takeover it follows the other engine. `engine_change` judges the service.
+    if world.upper.former.is_some() && desired.migration.is_some() {
+        return None;
+    }
     let (names, absent) = (related(desired, name), episode.impaired | episode.leaving | episode.dead);
     let may_move = desired.defaults.resource_stickiness.is_none()
         || names.len() > 1

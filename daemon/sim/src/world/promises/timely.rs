@@ -52,7 +52,7 @@ fn has_late_node(world: &World) -> bool {
 
 /// What the cluster has yet to do.
 pub(crate) fn pending(world: &World) -> Option<Broken> {
-    let desired = world.facts.desired().filter(|desired| !desired.is_trial())?;
+    let desired = world.facts.desired().filter(|desired| desired.migration.is_none())?;
     desired.resources.iter().find_map(|resource| {
         let broken = unserved(world, desired, resource)
             .or_else(|| unstopped(world, desired, resource))
@@ -328,7 +328,10 @@ pub(crate) fn left_running(world: &World, slot: u8) -> Option<Broken> {
     let all = || world.upper.story.desired.iter();
     let mut running = world.upper.machines[usize::from(slot)].agents.running.keys().map(|it| &it.resource);
     let name = running.find(|name| {
-        !held::is_kept(world, name, slot)
+        let is_shared: bool = world.upper.former.is_some()
+            && held::configurations(world, slot).any(|desired| desired.migration.is_some());
+        !is_shared
+            && !held::is_kept(world, name, slot)
             && !Exemption::LostStore.excuses(world.facts.episode.unconfigured >> slot & 1 == 1)
             && !Exemption::NoFencing.excuses(
                 world.facts.episode.impaired >> slot & 1 == 1
