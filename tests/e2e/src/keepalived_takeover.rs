@@ -32,6 +32,13 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test { name: "keepalived/failed_steps", needs: PACKAGES, timeout: LONG, run: failed_steps },
     Test { name: "keepalived/master_dies", needs: PACKAGES, timeout: LONG, run: master_dies },
+    Test { name: "keepalived/command_killed", needs: PACKAGES, timeout: LONG, run: command_killed },
+    Test {
+        name: "keepalived/fails_over_meanwhile",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: fails_over_meanwhile,
+    },
 ];
 
 /// n2 is master although n1 has the higher priority, and Ringbeat is on trial.
@@ -128,6 +135,16 @@ impl Routers {
             run(&self.lab, from, "rm /run/down")?;
             wait_for(SOON, "the check passes", || {
                 Ok(run(&self.lab, from, "tail -n 1 /run/states")? == "BACKUP\n")
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Waits until both daemons have taken their last step.
+    fn await_daemons(&self) -> Result<()> {
+        for node in self.lab.nodes() {
+            wait_for(SOON, "the daemon has ended the takeover", || {
+                Ok(fs::read_to_string(node.var().join("former-keepalived.stage"))?.starts_with("ended"))
             })?;
         }
         Ok(())
@@ -239,17 +256,89 @@ fn failed_steps(ctx: &mut Ctx) -> Result<()> {
 fn master_dies(ctx: &mut Ctx) -> Result<()> {
     let it = Routers::start(ctx, "")?;
     let lab = &it.lab;
-    run(lab, "n1", r"printf '#!/bin/sh\ntouch $0.ran; sleep 1\n' >../nft; chmod +x ../nft")?;
+    run(lab, "n1", &before_cleanup("n2", "touch $0.ran; sleep 1"))?;
     std::thread::scope(|scope| {
         scope.spawn(|| {
             wait_for(SOON, "keepalived is killed", || Ok(host_tools::directory(lab, "nft.ran").exists()))?;
             fs::remove_file(host_tools::directory(lab, "n2").join("logins"))?;
             lab.turn_off("n2")
         });
-        expect(lab, "n1", TAKEOVER, 1, "keepalived may be disabled on n2").map(|text| ctx.step(&text))
+        expect(lab, "n1", &format!("{TAKEOVER} --timeout 8s"), 1, "the daemons have not finished")
+            .map(|text| ctx.step(&text))
     })?;
-    run(lab, "n1", "systemctl is-enabled keepalived")?;
     it.prober.forget();
     it.prober.wait_for_answer(SOON)?;
+    ctx.step("n2 returns, and the daemons leave keepalived in charge");
+    lab.node("n2")?.start(&StartOptions::default())?;
+    it.await_daemons()?;
+    for node in ["n1", "n2"] {
+        run(lab, node, "systemctl is-enabled keepalived && systemctl is-active keepalived")?;
+    }
+    it.is_on("n1")?;
     it.down()
+}
+
+/// The script that has `action` run once on this node, right after its keepalived was killed.
+fn before_cleanup(node: &str, action: &str) -> String {
+    format!(
+        r"printf '#!/bin/sh\n[ $(uname -n) = {node} ] || exit; rm $0; {action}\n' >../nft; chmod +x ../nft"
+    )
+}
+
+/// No client notices that the daemons end the takeover, in either direction.
+fn command_killed(ctx: &mut Ctx) -> Result<()> {
+    let routers = Routers::start(ctx, "")?;
+    let lab = &routers.lab;
+    let ended = "until grep -q ended /var/lib/ringbeat/former-keepalived.stage; do sleep 0.1; done; ringbeat config history";
+    for (node, owner) in [("n1", "the former engine"), ("n2", "Ringbeat")] {
+        let trap: String = before_cleanup(node, "touch $0.ran; sleep 1");
+        let script = format!(
+            "{trap}; {TAKEOVER} & until rm ../nft.ran 2>&- || ! kill -0 $!; do sleep 0.05; done; kill -KILL $! || exit; {ended}"
+        );
+        routers.undisturbed(ctx, &script, 0, &format!("{owner} is in charge"))?;
+        routers.await_daemons()?;
+        routers.fails_over()?;
+    }
+    routers.undisturbed(ctx, TAKEOVER, 0, "Ringbeat runs")?;
+    expect(lab, "n1", TAKEOVER, 1, "not in a trial")?;
+
+    ctx.step("keepalived is started by mistake");
+    run(lab, "n2", "systemctl start keepalived")?;
+    wait_for(SOON, "mon names it", || {
+        expect(lab, "n1", "ringbeat mon -1", 2, "keepalived runs on n2").map(|_| true)
+    })?;
+    run(lab, "n2", "systemctl stop keepalived")?;
+    wait_for(
+        SOON,
+        "mon drops it",
+        || Ok(!run(lab, "n1", "ringbeat mon -1; :")?.contains("keepalived runs")),
+    )?;
+    routers.down()
+}
+
+/// keepalived moves the addresses after Ringbeat has adopted them.
+fn fails_over_meanwhile(ctx: &mut Ctx) -> Result<()> {
+    let routers = Routers::start(ctx, "")?;
+    let lab = &routers.lab;
+    let slow_disk = r"printf '#!/bin/sh\n! grep -qs verified -- $1 || { touch $0.ran; while [ -e $0 ]; do sleep 0.1; done; }\n' >../sync; chmod +x ../sync";
+    run(lab, "n1", slow_disk)?;
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let moved = wait_for(SOON, "the addresses are adopted", || {
+                Ok(host_tools::directory(lab, "sync.ran").exists())
+            })
+            .and_then(|()| run(lab, "n2", "touch /run/down"))
+            .and_then(|_| routers.is_on("n1"));
+            fs::remove_file(host_tools::directory(lab, "sync"))?;
+            moved
+        });
+        expect(lab, "n1", TAKEOVER, 1, "keepalived has moved an address").map(|text| ctx.step(&text))
+    })?;
+    routers.is_on("n1")?;
+    run(lab, "n2", "rm /run/down")?;
+    wait_for(SOON, "the engines agree", || run(lab, "n1", "ringbeat cluster trial").map(|_| true))?;
+    expect(lab, "n1", TAKEOVER, 0, "stays on n1")?;
+    run(lab, "n1", "touch /run/down")?;
+    routers.is_on("n2")?;
+    routers.down()
 }

@@ -15,6 +15,7 @@ mod sbd;
 mod service;
 mod storage;
 mod takeover;
+mod takeover_faults;
 mod tutorial;
 
 use std::io;
@@ -161,13 +162,20 @@ const GROUPS: [ScenarioGroup; 13] = [
             ("lvs-checker-crash", lvs::checker_crash),
             ("lvs-failover", lvs::failover),
             ("lvs-back", lvs::way_back),
+            ("lvs-death", takeover_faults::keepalived_takeover),
+            ("lvs-back-death", takeover_faults::keepalived_way_back),
         ],
     },
     ScenarioGroup {
         name: "takeover",
         new_guests: Some(GuestClock::Host),
         set_up: takeover::from_pacemaker,
-        scenarios: &[("takeover-drill", takeover::drill), ("takeover-back", takeover::way_back)],
+        scenarios: &[
+            ("takeover-drill", takeover::drill),
+            ("takeover-back", takeover::way_back),
+            ("takeover-death", takeover_faults::pacemaker_takeover),
+            ("takeover-back-death", takeover_faults::pacemaker_way_back),
+        ],
     },
     ScenarioGroup {
         name: "rpm",

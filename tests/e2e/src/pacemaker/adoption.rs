@@ -85,6 +85,9 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     wait_for(TIMEOUT, "the retired Pacemaker has no resources", || {
         Ok(!shell(&cluster, "n2", "cibadmin --query")?.contains("<primitive"))
     })?;
+    wait_for(TIMEOUT, "mon names it", || {
+        expect(lab, "n1", "ringbeat mon -1", 2, "pacemaker runs on n2").map(|_| true)
+    })?;
     shell(&cluster, "n1", "ringbeat cluster takeover --undo --yes")?;
     shell(&cluster, "n1", "ringbeat cluster trial --stop")?;
     shell(&cluster, &holder, "systemctl stop ringbeatd; systemctl start ringbeatd")?;
@@ -113,6 +116,112 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     ensure!(holders.len() < 2, Broken(format!("the address is on {holders:?}")));
     ensure!(holders == [next.clone()], "the address is not on {next}");
     cluster.server_process(&next)?;
+    cluster.down()
+}
+
+/// Prepares a trial beside a live cluster, and returns the node of the group.
+fn begin_trial(ctx: &Ctx) -> Result<(Cluster, String)> {
+    let cluster = Cluster::with_resources(ctx, Engine::Corosync)?;
+    let holder: String = cluster.settled(&NODES)?;
+    host_tools::install(&cluster.lab)?;
+    for node in NODES {
+        fs::remove_file(cluster.lab.node(node)?.var().join("views"))?;
+        shell(&cluster, node, "set -e; cibadmin --query >cib.xml; ringbeat import --trial /etc/corosync/corosync.conf cib.xml --write converted
+            cp converted/ringbeat.toml /etc/ringbeat/; systemctl start ringbeatd")?;
+    }
+    wait_for(TIMEOUT, "the trial begins", || {
+        shell(&cluster, "n1", "ringbeat cluster trial converted/cluster.toml").map(|_| true)
+    })?;
+    Ok((cluster, holder))
+}
+
+/// Has all nodes run `prefix` before the fence agent's `status`, as long as `work` lasts.
+fn with_fence_agent(
+    cluster: &Cluster,
+    prefix: &str,
+    work: impl FnOnce() -> Result<String>,
+) -> Result<String> {
+    let wrapper = format!(
+        r#"#!/bin/sh
+        input=$(cat)
+        case $input in
+        *action=metadata*) exec echo '<resource-agent><actions><action name="reboot"/><action name="status"/></actions></resource-agent>' ;;
+        *action=status*) {prefix} ;;
+        esac
+        echo "$input" | {}"#,
+        cluster.fence.agent().display()
+    );
+    fs::write(host_tools::directory(&cluster.lab, "fence"), wrapper)?;
+    for node in NODES {
+        shell(cluster, node, "chmod +x ../fence; mount --bind ../fence /usr/sbin/fence_dummy")?;
+    }
+    let text: String = work()?;
+    for node in NODES {
+        shell(cluster, node, "umount --lazy /usr/sbin/fence_dummy")?;
+    }
+    Ok(text)
+}
+
+/// Fence devices fail, the command is killed, and at last the holder dies with the command.
+pub(super) fn survives_faults(ctx: &mut Ctx) -> Result<()> {
+    const TAKEOVER: &str = "ringbeat cluster takeover --yes";
+    let (cluster, holder) = begin_trial(ctx)?;
+    let lab = &cluster.lab;
+    let server = cluster.server_process(&holder)?;
+    let pacemaker_is_in_charge = || {
+        wait_for(TIMEOUT, "the trial goes on", || {
+            shell(
+                &cluster,
+                "n1",
+                "ringbeat cluster trial && ! cibadmin --query | grep -E 'maintenance-mode|ringbeat'",
+            )
+            .map(|_| true)
+        })?;
+        ensure!(
+            cluster.settled(&NODES)? == holder && cluster.server_process(&holder)? == server,
+            "the server was restarted"
+        );
+        Ok(())
+    };
+    ctx.step(&with_fence_agent(&cluster, "echo no proxy >&2; exit 1", || {
+        expect(lab, "n1", &format!("{TAKEOVER} --force"), 1, "`status` fails: no proxy")
+    })?);
+    shell(&cluster, "n1", "! ls /var/lib/ringbeat/former-*")?;
+    ctx.step(&with_fence_agent(&cluster, "corosync-cmapctl >/dev/null || exit 1", || {
+        expect(lab, "n1", TAKEOVER, 1, "may need Corosync")
+    })?);
+    pacemaker_is_in_charge()?;
+
+    ctx.step("the command is killed while Pacemaker is in maintenance mode");
+    let trap = r#"printf '#!/bin/sh\n/usr/sbin/crm_resource "$@"; crm_attribute -qGn maintenance-mode && rm $0 && kill -KILL $(cat /run/command); :\n' >../crm_resource"#;
+    expect(
+        lab,
+        "n1",
+        &format!("{trap}; chmod +x ../crm_resource; {TAKEOVER} & echo $! >/run/command; wait $!"),
+        137,
+        "",
+    )?;
+    pacemaker_is_in_charge()?;
+
+    ctx.step("the holder dies with the command, while Pacemaker stops");
+    shell(&cluster, &holder, &format!("echo stop pacemaker >hang; setsid {TAKEOVER} >out 2>&1 &"))?;
+    wait_for(TIMEOUT, "the stop has begun", || {
+        Ok(host_tools::directory(lab, &holder).join("hangs").exists())
+    })?;
+    lab.turn_off(&holder)?;
+    let survivors = without(&holder);
+    let next: String = wait_running(&cluster, &survivors)?;
+    ensure!(
+        cluster.address_holders()? == [next],
+        Broken("the address is not on the new holder alone".to_owned())
+    );
+    cluster.wait_fence_request(&holder)?;
+    cluster.ensure_not_fenced(&survivors)?;
+    for node in survivors {
+        wait_for(TIMEOUT, "Corosync has stopped", || {
+            shell(&cluster, node, "! systemctl is-active corosync").map(|_| true)
+        })?;
+    }
     cluster.down()
 }
 

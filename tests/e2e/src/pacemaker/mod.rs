@@ -37,6 +37,12 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test { name: "pacemaker/adoption", needs: PACKAGES, timeout: LONG, run: adoption::adopts_and_fails_over },
     Test {
+        name: "pacemaker/takeover_faults",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: adoption::survives_faults,
+    },
+    Test {
         name: "pacemaker/pcs_on_both_engines",
         needs: SWEEP,
         timeout: Duration::from_mins(40),

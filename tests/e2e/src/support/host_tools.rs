@@ -1,4 +1,5 @@
 //! Stand-ins for ssh and systemctl inside the nodes. The file `NODE/fail` makes the systemctl commands fail that begin with its text.
+//! `NODE/hang` makes them hang, and is then renamed to `hangs`.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
 
@@ -12,6 +13,7 @@ exec 4<&0; cat <&4 >"$pipes/in" 2>&- & exec cat "$pipes/out""#;
 const SSHD: &str = r#"PATH=$tools:$PATH
 while read -r pipes; do sh <"$pipes/in" >"$pipes/out" & done <>"$own/logins""#;
 const SYSTEMCTL: &str = r#"if [ -e "$own/fail" ]; then case "$*" in "$(cat "$own/fail")"*) rm "$own/fail"; echo "$* failed" >&2; exit 1 ;; esac; fi
+if [ -e "$own/hang" ]; then case "$*" in "$(cat "$own/hang")"*) mv "$own/hang" "$own/hangs"; sleep 600 ;; esac; fi
 verb=$1; shift
 for unit; do
     case $unit in

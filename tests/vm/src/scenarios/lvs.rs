@@ -76,7 +76,9 @@ pub(super) fn way_back(cluster: &mut TestCluster) -> Result<()> {
     takeover::undo(cluster)?;
     real_server(cluster)?;
     cluster.run(1, "systemctl is-enabled keepalived; systemctl stop keepalived")?;
-    wait_for_director(cluster, 2)
+    wait_for_director(cluster, 2)?;
+    cluster.run(1, "systemctl start keepalived")?;
+    wait_for_director(cluster, 1)
 }
 
 /// Before Linux 6.4 an adopted address has no mark, by which the next daemon would know it.

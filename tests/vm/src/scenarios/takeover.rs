@@ -20,10 +20,14 @@ const SBD: &str =
     SYSTEMCTL_SKIP_SYSV=1 systemctl enable sbd; SYSTEMCTL_SKIP_SYSV=1 systemctl disable --now nginx";
 const RESOURCES: &str = r#"<configuration><resources>
     <primitive id="nginx" class="systemd" type="nginx"/>
+    <primitive id="power" class="stonith" type="fence_guest"><instance_attributes id="power-p">
+        <nvpair id="power-h" name="pcmk_host_list" value="n1 n2 n3"/></instance_attributes></primitive>
     <primitive id="pill" class="stonith" type="fence_sbd"><instance_attributes id="pill-p">
         <nvpair id="pill-d" name="devices" value="/dev/vdd"/><nvpair id="pill-t" name="power_timeout" value="300"/>
     </instance_attributes></primitive></resources>
-    <constraints><rsc_colocation id="together" rsc="nginx" with-rsc="address" score="INFINITY"/></constraints></configuration>"#;
+    <constraints><rsc_colocation id="together" rsc="nginx" with-rsc="address" score="INFINITY"/></constraints>
+    <fencing-topology><fencing-level id="first" target-pattern="n." index="1" devices="power"/>
+        <fencing-level id="second" target-pattern="n." index="2" devices="pill"/></fencing-topology></configuration>"#;
 const NGINX_PID: &str = "systemctl show --value --property MainPID nginx";
 
 /// The longest run of pings without an answer during `work`, in ms. A late answer counts, because emulated guests stall.
@@ -66,16 +70,22 @@ pub(super) fn from_pacemaker(cluster: &mut TestCluster) -> Result<()> {
     corosync::prepare(cluster, include_str!("../../guest/corosync-3.conf"))?;
     cluster.run(1, "sbd -d /dev/vdd -1 120 -4 240 create")?;
     cluster.run_all(&format!("{SBD}; hostname > /var/www/html/index.html"))?;
+    cluster.run_all(super::storage::INSTALL_FENCE_AGENT)?;
     cluster.run_all("systemctl start pacemaker")?;
     corosync::wait_online(cluster, "corosync")?;
     corosync::add_address(cluster)?;
     cluster.run(1, &format!("cibadmin --modify --allow-create --scope configuration --xml-text '{RESOURCES}'; crm_resource --wait"))?;
-    cluster.run(1, "crm_attribute --name stonith-enabled --update true")?;
+    cluster.run(1, "crm_attribute --name stonith-action --update off; crm_attribute --name stonith-enabled --update true")?;
     cluster.wait_for_pacemaker(|cluster| cluster.holder())?;
     counted(cluster, |cluster| {
         PageSection::find(PAGE, "Convert")?.follow(cluster)?;
         cluster.wait_for_members()?;
-        PageSection::find(PAGE, "Try it, and take over")?.follow(cluster)
+        PageSection::find(PAGE, "Try it, and take over")?
+            .replace(
+                "takeover --yes",
+                "takeover --check | grep 'three SBD disks'; ringbeat cluster takeover --yes --force",
+            )
+            .follow(cluster)
     })?;
     cluster.run_all("systemctl is-active ringbeat-sbd; [ $(systemctl is-enabled pacemaker) = disabled ]; ! ps -C corosync,pacemakerd").map(drop)
 }
@@ -97,5 +107,6 @@ pub(super) fn way_back(cluster: &mut TestCluster) -> Result<()> {
     cluster.run(before, "crm_attribute --node $HOSTNAME --name standby --update on")?;
     cluster.wait_for_pacemaker(|cluster| {
         (cluster.holder()? != before).then_some(()).context("the address has not moved")
-    })
+    })?;
+    cluster.run(before, "crm_attribute --node $HOSTNAME --name standby --delete").map(drop)
 }
