@@ -8,11 +8,15 @@ use std::time::Duration;
 
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome};
+use ringbeat_core::policy::desired::Desired;
 
 /// So long an agent may take to describe itself: somebody waits for it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// So many agents describe themselves at once, beside all that they are there for. A resource's name has no space.
 const LANES: [&str; 2] = ["a description", "another description"];
+
+/// In front of the name under which an answer with a proposed environment is kept.
+const PROPOSED: &str = "proposed ";
 
 /// What is known of an agent, or why nothing is.
 pub type Description = Result<Arc<Metadata>, Silence>;
@@ -39,7 +43,22 @@ pub struct Descriptions {
 impl Descriptions {
     /// The order that asks an agent; none: it is being asked already.
     pub fn ask(&mut self, agent: &Agent) -> Option<Order> {
-        let name = name(agent);
+        self.ask_as(name(agent), agent)
+    }
+
+    /// Asks with the variables of a proposed configuration. That may never be applied, so a failure is kept apart.
+    pub(crate) fn ask_for(&mut self, agent: &Agent, proposed: &Desired) -> Option<Order> {
+        let order: Order = self.ask_as(name_for(agent, proposed), agent)?;
+        let environment = Some(proposed.agent_variables()).filter(|variables| !variables.is_empty());
+        Some(Order { environment, ..order })
+    }
+
+    /// The answer to [`Self::ask_for`].
+    pub(crate) fn find_for(&self, agent: &Agent, proposed: &Desired) -> Option<&Description> {
+        self.known.get(&name_for(agent, proposed))
+    }
+
+    fn ask_as(&mut self, name: String, agent: &Agent) -> Option<Order> {
         if self.asked.values().any(|asked| *asked == name) {
             return None;
         }
@@ -66,7 +85,14 @@ impl Descriptions {
             Code::Installed => Err(Silence::Missing),
             _ => Err(Silence::Failed(outcome.reason.clone())),
         };
-        self.heard.push(name.clone());
+        match name.strip_prefix(PROPOSED) {
+            None => self.heard.push(name.clone()),
+            Some(agent) if description.is_ok() => {
+                self.heard.push(agent.to_owned());
+                self.known.insert(agent.to_owned(), description.clone());
+            }
+            Some(_) => {}
+        }
         self.known.insert(name, description);
         true
     }
@@ -82,6 +108,11 @@ impl Descriptions {
             })
             .collect()
     }
+}
+
+fn name_for(agent: &Agent, proposed: &Desired) -> String {
+    let prefix: &str = if proposed.agent_environment.is_empty() { "" } else { PROPOSED };
+    format!("{prefix}{}", name(agent))
 }
 
 fn name(agent: &Agent) -> String {

@@ -73,6 +73,8 @@ impl Tested {
 #[derive(Default)]
 pub(super) struct DeviceMonitor {
     devices: BTreeMap<String, Tested>,
+    /// `[agent_environment]`. A change makes all tests due.
+    environment: BTreeMap<String, String>,
     count: u64,
 }
 
@@ -82,6 +84,11 @@ impl DeviceMonitor {
     pub(super) fn assign(&mut self, desired: &Desired, own: &str, nodes: &[(&str, bool)]) -> Vec<u64> {
         let mut running: Vec<u64> = self.devices.values().filter_map(|tested| tested.order).collect();
         let mut before = std::mem::take(&mut self.devices);
+        let environment: BTreeMap<String, String> = desired.agent_variables();
+        if environment != self.environment {
+            self.environment = environment;
+            before.clear();
+        }
         let devices = desired.fence_devices.iter().filter(|_| desired.cluster.stonith_enabled);
         for device in devices.filter(|device| device.monitor_interval_ms != Some(0)) {
             let target_for = |tester: &str| {
@@ -323,5 +330,35 @@ mod tests {
             monitor.devices.into_keys().collect::<Vec<String>>().join(" ")
         };
         assert_eq!(["n2", "n3", "n4", "n5"].map(tested_by), ["pdu", "ipmi-n2 pdu", "ipmi-n2", ""]);
+    }
+
+    #[test]
+    fn a_proposed_environment_counts_only_once_it_is_applied() {
+        let parse = |text: &str| toml::from_str::<Desired>(text).expect("a configuration");
+        let device: &str = "fence_device = [{ name = 'pdu', agent = 'fence_pdu' }]";
+        let (present, proposed) = (parse(device), parse(&format!("{device}\nagent_environment.a = 1")));
+        let (agent, mut descriptions) = (Agent::Fence("fence_pdu".to_owned()), Descriptions::default());
+        for code in [Code::Success, Code::Generic] {
+            let order: Order = descriptions.ask_for(&agent, &proposed).expect("an action");
+            assert_eq!(order.environment, Some(proposed.agent_variables()));
+            let output: String =
+                "<resource-agent name='pdu'><actions><action name='monitor'/></actions></resource-agent>"
+                    .into();
+            descriptions.heard(&Outcome { output, ..outcome(&order, code, "") });
+            assert_eq!(
+                descriptions.find_for(&agent, &proposed).map(Result::is_ok),
+                Some(code == Code::Success)
+            );
+            assert!(descriptions.find(&agent).is_some_and(Result::is_ok));
+        }
+        let mut monitor = DeviceMonitor::default();
+        for (desired, tests) in [(&present, 1), (&present, 0), (&proposed, 1)] {
+            monitor.assign(desired, "n1", &[("n1", true), ("n2", true)]);
+            let orders: Vec<Order> = monitor.poll(&descriptions, |_, _| true, 0);
+            assert_eq!(orders.len(), tests);
+            for order in &orders {
+                monitor.heard(&outcome(order, Code::Success, ""), 0, 0);
+            }
+        }
     }
 }

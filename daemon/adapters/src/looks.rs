@@ -64,7 +64,7 @@ impl Looks {
         asked.extend(wanted.fence_devices.iter().map(|device| Agent::Fence(device.agent.clone())));
         for (at, agent) in asked.iter().enumerate() {
             if !asked[..at].contains(agent) {
-                orders.extend(descriptions.ask(agent));
+                orders.extend(descriptions.ask_for(agent, &wanted));
             }
         }
         self.open.push(Look { question, wanted, findings: Vec::new(), has_files: false, units });
@@ -114,7 +114,7 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
     for resource in &wanted.resources {
         let Ok(agent @ Agent::Ocf { .. }) = agent_of(resource) else { continue };
         let named = resource.agent.as_deref().unwrap_or_default();
-        match descriptions.find(&agent)? {
+        match descriptions.find_for(&agent, wanted)? {
             Ok(agent) => {
                 let parameters = text_of(&resource.parameters);
                 let flaws = flaws(agent, &parameters, &[]).into_iter();
@@ -129,7 +129,7 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
     }
     for device in &wanted.fence_devices {
         let FenceDevice { name, agent, parameters, .. } = device;
-        match descriptions.find(&Agent::Fence(agent.clone()))? {
+        match descriptions.find_for(&Agent::Fence(agent.clone()), wanted)? {
             Ok(described) => {
                 let flaws = flaws(described, &text_of(parameters), &GIVEN).into_iter();
                 findings.extend(flaws.map(|flaw| error(name, flaw.what, &flaw.hint)));

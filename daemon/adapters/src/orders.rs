@@ -61,6 +61,7 @@ pub fn order_of(act: &Act, descriptions: &Descriptions) -> Result<Order, String>
         agent,
         parameters,
         meta: act.meta.clone(),
+        environment: None,
         timeout: Duration::from_millis(timeout_ms_of(act)),
         every,
         is_gated: act.fence == Fence::Lease,
@@ -91,7 +92,12 @@ pub fn device_order(id: u64, order: DeviceOrder) -> Order {
         DeviceAction::OnAgain => Action::OnAgain,
     };
     let (parameters, timeout) = (order.parameters, Duration::from_millis(order.timeout_ms));
-    Order { parameters, timeout, ..Order::new(id, &order.queue, action, Agent::Fence(order.agent)) }
+    Order {
+        parameters,
+        timeout,
+        environment: Some(order.environment),
+        ..Order::new(id, &order.queue, action, Agent::Fence(order.agent))
+    }
 }
 
 /// The order for a ping check.

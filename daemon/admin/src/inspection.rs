@@ -102,6 +102,11 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
     Desired {
         resources: resources.collect(),
         fence_devices: devices.cloned().collect(),
+        agent_environment: if before.agent_environment == after.agent_environment {
+            BTreeMap::new()
+        } else {
+            after.agent_environment.clone()
+        },
         alerts: if before.alerts.is_empty() { after.alerts.clone() } else { Vec::new() },
         tracks: after.tracks.iter().filter(|it| !before.tracks.contains(it)).cloned().collect(),
         notify_scripts: after
@@ -124,6 +129,7 @@ pub fn needs_upgraded_nodes(before: &Desired, after: &Desired) -> bool {
             || it.resources.iter().any(|resource| has_later_parameters(&it.whole(resource)))
     };
     before.migration.is_none() && after.migration.is_some()
+        || before.agent_environment.is_empty() && !after.agent_environment.is_empty()
         || !uses(before) && uses(after)
         || !needs_release_0_3(before) && needs_release_0_3(after)
 }
@@ -307,5 +313,15 @@ mod tests {
             (false, "on n1: db: its program is missing; install it"),
         ];
         assert_eq!(lines, wanted.map(|(is_error, line)| (is_error, line.to_owned())));
+    }
+
+    #[test]
+    fn every_node_must_accept_the_first_agent_variable() {
+        let (before, after) = (Desired::default(), desired("agent_environment.a = 1"));
+        assert!(needs_upgraded_nodes(&before, &after) && !needs_upgraded_nodes(&after, &after));
+        for is_whole in [false, true] {
+            let text: String = request(&before, &after, is_whole).expect("TOML").expect("a request");
+            assert_eq!(desired(&text), after);
+        }
     }
 }

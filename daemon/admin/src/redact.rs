@@ -15,7 +15,8 @@ pub use self::marks::hidden_keys;
 /// What stands in the place of a secret.
 pub const HIDDEN: &str = "(hidden)";
 /// Tables and lists whose contents are the user's own.
-const FREE_FORM: [&str; 5] = ["parameters", "attributes", "recipients", "environment", "secrets"];
+const FREE_FORM: [&str; 6] =
+    ["parameters", "attributes", "recipients", "environment", "agent_environment", "secrets"];
 /// Parameters that a bug report needs and that hold no secret.
 const HARMLESS: [&str; 20] = [
     "address",
@@ -60,6 +61,14 @@ pub fn is_secret_name(name: &str) -> bool {
         || name.ends_with("_ms")
         || name.ends_with("_ns");
     !is_own && SECRET_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// The passwords within the value of a parameter or an environment variable.
+pub fn passwords_in(name: &str, value: &str) -> Vec<String> {
+    // Clients accept a proxy as `user:password@host` too.
+    let lacks_scheme: bool = name.to_lowercase().ends_with("_proxy") && !value.contains("://");
+    let text: String = if lacks_scheme { format!("http://{value}") } else { value.to_owned() };
+    passwords(&text).into_iter().map(|range| text[range].to_owned()).collect()
 }
 
 /// The node configuration has no secrets in its values. It is not parsed, because a broken one belongs in a report too.
@@ -111,7 +120,7 @@ impl Redactor {
             }
             _ => {
                 let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                self.learn(&text);
+                self.secrets.extend(passwords_in(name, &text));
                 // Options in one string. The first word would be a program, and is skipped.
                 let words: Vec<&str> = std::iter::once("").chain(text.split_whitespace()).collect();
                 self.secrets.extend(secret_arguments(&words).map(str::to_owned));
@@ -294,5 +303,16 @@ mod tests {
         );
         let harmless = r#"keys: uses key 01ab node="n1" token_ms=1000 author=root http://h:80/"#;
         assert_eq!(clean(harmless), harmless);
+    }
+
+    #[test]
+    fn the_agents_environment_is_hidden() {
+        let text = "[agent_environment]\nhttps_proxy = 'http://me:s3cr1@proxy'\nALL_PROXY = 'me:s3cr2@proxy'\nAPI_TOKEN = 's3cr3'";
+        for mut redactor in [Redactor::default(), Redactor::for_answers()] {
+            let shown: String = redactor.configuration(text);
+            assert!(shown.contains("https_proxy") && !shown.contains("s3cr"), "{shown}");
+            assert_eq!(redactor.text("s3cr1 s3cr2 s3cr3").replace(HIDDEN, "*"), "* * *");
+            assert_eq!(hidden_keys(&shown, || text.to_owned()).len(), 3);
+        }
     }
 }

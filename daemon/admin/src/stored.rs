@@ -21,7 +21,7 @@ const LEAST: [&str; 10] = [
     "maintenance",
 ];
 /// Tables whose keys are the user's own.
-const OWN_KEYS: [&str; 3] = ["parameters", "attributes", "utilization"];
+const OWN_KEYS: [&str; 4] = ["agent_environment", "parameters", "attributes", "utilization"];
 /// Words that are struck out of a text at the most.
 const UNKNOWN_MAX: usize = 64;
 
@@ -56,6 +56,7 @@ pub fn in_part(text: &str) -> Desired {
     Desired {
         cluster: by_key(&table, "cluster"),
         defaults: by_key(&table, "defaults"),
+        agent_environment: by_key(&table, "agent_environment"),
         templates: all(&table, "template"),
         resources: all(&table, "resource"),
         nodes: all(&table, "node"),

@@ -31,6 +31,7 @@ pub(crate) enum Message {
     Order(Box<Order>),
     Cancel(u64),
     Known(String),
+    Environment(BTreeMap<String, String>),
     Care(String, Care),
 }
 
@@ -39,6 +40,7 @@ pub(crate) struct Desk {
     pub(crate) settings: Rc<Settings>,
     pub(crate) teller: Rc<Teller>,
     known: RefCell<Known>,
+    environment: RefCell<BTreeMap<String, String>>,
     /// Places for programs.
     places: Semaphore,
     places_of_monitors: Semaphore,
@@ -112,6 +114,7 @@ pub(crate) async fn dispatch(
         settings: Rc::new(settings),
         teller: Rc::new(teller),
         known: RefCell::new(known),
+        environment: RefCell::default(),
         places: Semaphore::new(places),
         places_of_monitors: Semaphore::new(places.div_ceil(2)),
         lanes: RefCell::default(),
@@ -130,6 +133,7 @@ pub(crate) async fn dispatch(
                     tracing::warn!(%error, "cannot update the cluster status for agents; they see the previous one");
                 }
             }
+            Message::Environment(variables) => *desk.environment.borrow_mut() = variables,
             Message::Care(resource, care) => desk.lane(&resource, false).set_care(care),
         }
     }
@@ -401,10 +405,13 @@ impl Desk {
             return self.cancelled(order);
         }
         let mut outcome = Outcome::of(order, (self.settings.clock)());
-        let secrets = Secrets::of(&order.parameters, self.settings.is_secret);
+        let variables: BTreeMap<String, String> =
+            order.environment.clone().unwrap_or_else(|| self.environment.borrow().clone());
+        let secrets = Secrets::of(order.parameters.iter().chain(&variables), &self.settings);
         let ran = match self.prepare(order) {
             // With its time, for the daemon before this one may have used the same numbers.
             Ok(mut call) => {
+                call.add_environment(&variables);
                 call.command.log.iter_mut().for_each(|log| log.secrets = secrets.clone());
                 match lane.home.room(&format!("{}-{}", order.id, outcome.started_ns), order.is_gated) {
                     Ok(cgroup) => Ok((run(&call.command, cgroup, order.timeout, recalled).await, call)),

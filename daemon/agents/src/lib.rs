@@ -39,6 +39,7 @@ mod sys;
 mod teller;
 mod tools;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::PathBuf;
@@ -88,6 +89,8 @@ pub struct Settings {
     pub agents_tools: PathBuf,
     /// Whether a parameter of this name is a secret. Its value is hidden in what agents write.
     pub is_secret: fn(&str) -> bool,
+    /// Finds the passwords within a value, such as a URL, given its name and the value. They are hidden too.
+    pub passwords_in: fn(&str, &str) -> Vec<String>,
 }
 
 /// The face of the thread that does it all.
@@ -150,6 +153,11 @@ impl Agents {
     /// What OCF agents are answered from now on, also those at work; `tools/common` has its form.
     pub fn inform(&self, known: String) {
         self.send(Message::Known(known));
+    }
+
+    /// Sets further variables for OCF agents, LSB scripts and fence agents. A recurring monitor gets them at its next run.
+    pub fn set_environment(&self, variables: BTreeMap<String, String>) {
+        self.send(Message::Environment(variables));
     }
 
     /// What follows the death of a service from now on, as [`Service::care`] has it for its start.

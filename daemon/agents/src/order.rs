@@ -23,6 +23,8 @@ pub struct Order {
     pub parameters: BTreeMap<String, String>,
     /// Meta attributes, without the prefix `CRM_meta_`, as agents for Pacemaker expect them.
     pub meta: BTreeMap<String, String>,
+    /// Replaces the variables of [`Agents::set_environment`](crate::Agents::set_environment) for this action.
+    pub environment: Option<BTreeMap<String, String>>,
     /// Counted from when it starts to run. After it whatever the action has started is ended.
     pub timeout: Duration,
     /// A monitor with an interval goes on until it is cancelled, or a stop is ordered.
@@ -48,6 +50,7 @@ impl Order {
             agent,
             parameters: BTreeMap::new(),
             meta: BTreeMap::new(),
+            environment: None,
             timeout: TIMEOUT,
             every: None,
             is_gated: false,

@@ -2,6 +2,7 @@
 
 mod checks;
 mod common;
+mod environment;
 mod fence;
 mod fence_metadata;
 mod ocf;

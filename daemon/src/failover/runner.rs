@@ -1,6 +1,6 @@
 //! Carries the controller's actions out through the agents.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use ringbeat_core::failover::{Act, Key, Version};
 use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::controller::Controller;
 use ringbeat_core::node::restart::LeftResource;
-use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_core::policy::desired::{Desired, Kind, Value};
 use ringbeat_core::policy::plan::Task;
 
 use super::Homes;
@@ -37,6 +37,8 @@ pub(super) struct ActionRunner {
     outdated_ns: Option<u64>,
     /// The view and the configuration of that status.
     informed: Option<(View, Option<Version>)>,
+    /// The `[agent_environment]` that the agents have.
+    environment: BTreeMap<String, Value>,
 }
 
 impl ActionRunner {
@@ -50,6 +52,7 @@ impl ActionRunner {
             actions_max,
             bus: None,
             is_secret: ringbeat_admin::redact::is_secret_name,
+            passwords_in: ringbeat_admin::redact::passwords_in,
             ocf_root: OCF_ROOT.into(),
             agents_state: super::agent_state::directory(config.cluster().control()),
             agents_tools: config.cluster().state().join("tools"),
@@ -65,6 +68,7 @@ impl ActionRunner {
             interface_gates: homes.interface_gates,
             outdated_ns: None,
             informed: None,
+            environment: BTreeMap::new(),
         })
     }
 
@@ -116,6 +120,16 @@ impl ActionRunner {
         // It has waited for its permission, and maintenance may have begun meanwhile.
         if act.task == Task::Start {
             self.set_care(&act.key, controller);
+        }
+    }
+
+    /// Passes a change of `[agent_environment]` on to the agents.
+    pub(super) fn update_environment(&mut self, controller: &Controller) {
+        if let Some(desired) = controller.desired()
+            && desired.agent_environment != self.environment
+        {
+            self.environment.clone_from(&desired.agent_environment);
+            self.agents.set_environment(desired.agent_variables());
         }
     }
 

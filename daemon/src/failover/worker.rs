@@ -293,6 +293,7 @@ impl Worker {
 
     fn carry_out(&mut self) {
         while let Some(output) = self.node.poll_output() {
+            self.runner.update_environment(self.node.controller());
             match output {
                 NodeOutput::Run { act, order } => self.runner.run(&act, *order, self.node.controller()),
                 NodeOutput::Job(order) => self.runner.agents.order(*order),

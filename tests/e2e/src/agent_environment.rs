@@ -26,6 +26,7 @@ case $1 in
 start)
     touch "$state"
     ocf_log info "started on $(ocf_local_nodename) with priority $(crm_resource -r "$OCF_RESOURCE_INSTANCE" -m -g priority)"
+    ocf_log info "proxy $https_proxy"
     crm_attribute -t nodes -z -n cpu -v 2 && crm_resource -r "$OCF_RESOURCE_INSTANCE" -z -p cpu -v 2
     ;;
 stop) rm -f "$state" ;;
@@ -55,12 +56,17 @@ fn environment(ctx: &mut Ctx) -> Result<()> {
         )
     };
     let cluster = "[cluster]\nstonith_enabled = false\nplacement_strategy = \"utilization\"\n\
+                   [agent_environment]\nhttps_proxy = \"http://me:s3cret@proxy\"\n\
                    [[node]]\nname = \"n2\"\nutilization = { cpu = 4 }\n";
     apply(&n1, &format!("{cluster}{}{}", resource("one", 7), resource("two", 1)))?;
     wait("the utilization that the agents set leaves no room for two on n1", || {
         Ok(settled(&n1, "one", Role::Started)? == ["n1"] && settled(&n1, "two", Role::Started)? == ["n2"])
     })?;
-    for line in ["INFO: started on n1 with priority 7", "INFO: resource one is running on: n1"] {
+    for line in [
+        "INFO: started on n1 with priority 7",
+        "INFO: proxy http://me:(hidden)@proxy",
+        "INFO: resource one is running on: n1",
+    ] {
         wait(&format!("the log has {line:?}"), || Ok(fs::read_to_string(n1.log_path())?.contains(line)))?;
     }
     lab.down()

@@ -8,8 +8,10 @@ pub(crate) mod ocf;
 pub(crate) mod secrets;
 pub(crate) mod systemd;
 
+use std::collections::BTreeMap;
+
 use crate::order::Code;
-use crate::run::Command;
+use crate::run::{Command, PATH};
 
 /// An order that cannot be carried out, and why: the code that an agent would give for it.
 pub(crate) type Refusal = (Code, String);
@@ -21,6 +23,21 @@ pub(crate) struct Call {
     pub(crate) code: fn(i32) -> Code,
     /// What the agent may set while it runs.
     pub(crate) attributes: Option<attributes::Slate>,
+}
+
+impl Call {
+    /// Adds the configured variables, which replace defaults such as `LC_ALL`.
+    pub(crate) fn add_environment(&mut self, variables: &BTreeMap<String, String>) {
+        let environment: &mut Vec<(String, String)> = &mut self.command.environment;
+        for (name, value) in variables {
+            match environment.iter_mut().find(|(known, _)| known == name) {
+                // The replacements of Pacemaker's tools stay in front.
+                Some((_, default)) if name == "PATH" => *default = default.replace(PATH, value),
+                Some((_, default)) => default.clone_from(value),
+                None => environment.push((name.clone(), value.clone())),
+            }
+        }
+    }
 }
 
 /// The path of a script that is named, or told by its path.

@@ -1,6 +1,6 @@
-//! Removes the values of secret parameters from what an agent writes, before that reaches the log, events or the status.
+//! Removes the values of secret parameters and variables from what an agent writes, before that reaches the log, events or the status.
 
-use std::collections::BTreeMap;
+use crate::Settings;
 
 const HIDDEN: &str = "(hidden)";
 /// Replacing shorter values would garble the text.
@@ -13,8 +13,11 @@ const SWITCHES: [&str; 5] = ["true", "false", "yes", "off", "none"];
 pub(crate) struct Secrets(Vec<String>);
 
 impl Secrets {
-    pub(crate) fn of(parameters: &BTreeMap<String, String>, is_secret: fn(&str) -> bool) -> Self {
-        let values = parameters.iter().filter(|(name, _)| is_secret(name)).map(|(_, value)| value.clone());
+    pub(crate) fn of<'v>(named: impl Iterator<Item = (&'v String, &'v String)>, settings: &Settings) -> Self {
+        let values = named.flat_map(|(name, value)| {
+            let whole: Option<String> = (settings.is_secret)(name).then(|| value.clone());
+            (settings.passwords_in)(name, value).into_iter().chain(whole)
+        });
         let mut values: Vec<String> =
             values.filter(|it| it.len() >= BYTES_MIN && !SWITCHES.contains(&&*it.to_lowercase())).collect();
         values.sort_by_key(|value| std::cmp::Reverse(value.len()));

@@ -173,6 +173,9 @@ impl Stand {
 fn settings(tree: &Tree, folder: &Path, ocf_root: &str) -> Settings {
     Settings {
         is_secret: |name| name.contains("pass"),
+        passwords_in: |_, value| {
+            value.split_once('@').map(|(login, _)| login.to_owned()).into_iter().collect()
+        },
         cgroups: Some(tree.clone()),
         gate: Ok(()),
         clock: now_ns,

@@ -51,6 +51,9 @@ pub struct DeviceOrder {
     pub target: u8,
     /// The agent's options.
     pub parameters: BTreeMap<String, String>,
+    /// Of the configuration that has the device, which a sole survivor has yet to commit.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub environment: BTreeMap<String, String>,
     /// Its timeout.
     pub timeout_ms: u64,
 }
@@ -70,6 +73,7 @@ impl DeviceOrder {
             device: device.name.clone(),
             queue: switch_of(desired, device).to_owned(),
             agent: device.agent.clone(),
+            environment: desired.agent_variables(),
             action,
             target: target.0,
             parameters,

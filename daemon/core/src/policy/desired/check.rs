@@ -66,6 +66,7 @@ impl Desired {
         check.sizes();
         check.cluster();
         check.watchdog();
+        check.agent_environment();
         check.names();
         check.nodes();
         for template in &self.templates {

@@ -96,10 +96,11 @@ pub struct Device {
 pub type Level = Vec<Device>;
 
 impl Desired {
-    /// Whether both would fence a node with the same devices and the same timeout.
+    /// Whether both would fence a node with the same devices, environment and timeout.
     pub fn fences_alike(&self, other: &Self) -> bool {
         self.fence_devices == other.fence_devices
             && self.fence_levels == other.fence_levels
+            && self.agent_environment == other.agent_environment
             && self.cluster.stonith_timeout_ms == other.cluster.stonith_timeout_ms
     }
 

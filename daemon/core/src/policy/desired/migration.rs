@@ -68,6 +68,7 @@ impl Desired {
         };
         let mut part = Self {
             cluster,
+            agent_environment: self.agent_environment.clone(),
             tracks: self.tracks.clone(),
             reaches: self.reaches.clone(),
             migration: self.migration.clone(),

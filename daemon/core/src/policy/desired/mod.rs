@@ -14,6 +14,7 @@ mod check;
 mod claim;
 mod constraint;
 mod device;
+mod environment;
 mod memory;
 mod migration;
 mod notes;
@@ -31,6 +32,8 @@ mod time_zone;
 mod track;
 mod value;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 pub use address::{VIRTUAL_MACS_MAX, is_link_local};
@@ -43,6 +46,7 @@ pub use check::{
 pub use claim::{CLAIM_CALLS_PER_HOUR, CLAIMS_MAX, ProviderClaim};
 pub use constraint::{Colocation, Discovery, Location, Order, OrderKind, ResourceSet};
 pub use device::{Device, FenceDevice, FenceLevel, Level};
+pub use environment::{ENVIRONMENT_BYTES_MAX, is_reserved_variable, is_variable_name};
 pub use memory::{FAILURES_MAX, FENCINGS_MAX, Failures, Fencing, Losses, Memory};
 pub use migration::{Migration, MigrationPhase};
 pub use notes::{NOTES_MAX, Notes};
@@ -74,6 +78,9 @@ pub struct Desired {
     /// For all resources that do not say it themselves.
     #[serde(default, skip_serializing_if = "Meta::is_empty")]
     pub defaults: Meta,
+    /// Environment variables of OCF agents, LSB scripts and fence agents.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub agent_environment: BTreeMap<String, Value>,
     /// What is wanted of nodes.
     #[serde(default, rename = "node", skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Node>,
@@ -133,6 +140,7 @@ impl Desired {
         let Self {
             cluster,
             defaults,
+            agent_environment,
             nodes,
             templates,
             resources,
@@ -158,6 +166,7 @@ impl Desired {
             && (fence_devices, fence_levels, reaches)
                 == (&other.fence_devices, &other.fence_levels, &other.reaches)
             && (alerts, tracks, notify_scripts) == (&other.alerts, &other.tracks, &other.notify_scripts)
+            && *agent_environment == other.agent_environment
             && *migration == other.migration
     }
 }
