@@ -55,6 +55,19 @@ fn path_in(folder: &str, name: &str) -> Result<String, Refusal> {
 pub(crate) fn last_line(errors: &str, output: &str) -> String {
     let lines = errors.lines().rev().chain(output.lines().rev());
     // Fence agents end each error about their options with this hint.
-    let is_reason = |line: &&str| !line.is_empty() && !line.starts_with("Please use '-h' for usage");
+    let is_reason = |line: &&str| !line.is_empty() && !line.ends_with("Please use '-h' for usage");
     lines.map(str::trim).find(is_reason).unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usage_hint_does_not_hide_a_fence_agents_error() {
+        for prefix in ["", "2026-01-05 10:00:00,123 ERROR: "] {
+            let errors: String = format!("{prefix}Failed: no key\n\n{prefix}Please use '-h' for usage\n\n");
+            assert_eq!(last_line(&errors, ""), format!("{prefix}Failed: no key"));
+        }
+    }
 }
