@@ -1,5 +1,7 @@
 //! A CIB becomes a valid cluster configuration and a status, or is refused with its line.
 
+mod plans;
+
 use std::fs;
 
 use ringbeat_core::policy::desired::{Action, Condition, Desired, Moment, Period, Role};

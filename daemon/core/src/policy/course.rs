@@ -251,7 +251,7 @@ impl Board<'_> {
                     && self.units[*first].role >= role
                     && !self.stays(*first, &courses[*first], role)
             });
-            if (!steady || near_falls && turn.firsts.len() > 1) && turn.symmetrical {
+            if (!steady || near_falls && turn.firsts.len() > 1) && turn.symmetrical && turn.passes_restarts {
                 let name = first.map_or("", |first| self.units[first].name.as_str());
                 let reason = || format!("it depends on {name}, which is changing state");
                 let course = &courses[*then];

@@ -24,8 +24,18 @@ pub(super) struct Turn {
     pub(super) kind: OrderKind,
     /// The opposite actions go the opposite way.
     pub(super) symmetrical: bool,
+    /// `thens` restart with `firsts`. As in Pacemaker, they do not behind `require_all = false` or `clone_min`.
+    pub(super) passes_restarts: bool,
     /// The constraint; none: it is within a group or a clone.
     pub(super) constraint: Option<usize>,
+}
+
+/// The first side of an order.
+#[derive(Clone, Copy)]
+enum Awaited<'u> {
+    One(UnitId),
+    /// The members of a set with `require_all = false`.
+    AnyOf(&'u [UnitId]),
 }
 
 impl Turn {
@@ -61,6 +71,7 @@ impl Board<'_> {
                         then_action: action,
                         kind: OrderKind::Mandatory,
                         symmetrical: true,
+                        passes_restarts: true,
                         constraint: None,
                     });
                 }
@@ -80,6 +91,7 @@ impl Board<'_> {
                     then_action: Action::Start,
                     kind: OrderKind::Optional,
                     symmetrical: true,
+                    passes_restarts: true,
                     constraint: None,
                 });
             }
@@ -90,7 +102,7 @@ impl Board<'_> {
                 let actions = (first_action, order.then_action.unwrap_or(first_action));
                 for first in self.named(first) {
                     for then in self.named(then) {
-                        self.add_turns(&mut turns, number, order, &[first], then, actions);
+                        self.add_turns(&mut turns, number, order, Awaited::One(first), then, actions);
                     }
                 }
             }
@@ -108,7 +120,7 @@ impl Board<'_> {
             let action = set.action.unwrap_or(Action::Start);
             if set.sequential {
                 for pair in all.windows(2) {
-                    self.add_turns(turns, number, order, &[pair[0]], pair[1], (action, action));
+                    self.add_turns(turns, number, order, Awaited::One(pair[0]), pair[1], (action, action));
                 }
             }
             if let Some((firsts, every, first_action)) = before {
@@ -117,33 +129,42 @@ impl Board<'_> {
                     let actions = (first_action, action);
                     if every {
                         for first in &firsts {
-                            self.add_turns(turns, number, order, &[*first], *then, actions);
+                            self.add_turns(turns, number, order, Awaited::One(*first), *then, actions);
                         }
                     } else {
-                        self.add_turns(turns, number, order, &firsts, *then, actions);
+                        self.add_turns(turns, number, order, Awaited::AnyOf(&firsts), *then, actions);
                     }
                 }
             }
-            let last = if set.sequential { all[all.len().saturating_sub(1)..].to_vec() } else { all };
+            let last = if set.sequential && set.require_all {
+                all[all.len().saturating_sub(1)..].to_vec()
+            } else {
+                all
+            };
             before = Some((last, set.require_all, action));
         }
     }
 
-    /// The turns between units; any one of `firsts` is enough.
+    /// The turns between units.
     fn add_turns(
         &self,
         turns: &mut Vec<Turn>,
         number: usize,
         order: &Order,
-        firsts: &[UnitId],
+        awaited: Awaited<'_>,
         then: UnitId,
         (first_action, then_action): (Action, Action),
     ) {
+        let (firsts, is_any): (&[UnitId], bool) = match &awaited {
+            Awaited::One(first) => (std::slice::from_ref(first), false),
+            Awaited::AnyOf(firsts) => (firsts, true),
+        };
         let Some(&subject) = firsts.first() else { return };
         let least = match &self.units[subject].shape {
             Shape::Clone(copies) if firsts.len() == 1 && first_action == Action::Start => copies.least,
             _ => 0,
         };
+        let awaits_minimum: bool = least > 0 && order.sets.is_empty();
         let mut add = |firsts: Vec<Vec<UnitId>>, thens: Vec<UnitId>| {
             turns.push(Turn {
                 firsts,
@@ -154,6 +175,7 @@ impl Board<'_> {
                 then_action,
                 kind: order.kind,
                 symmetrical: order.symmetrical.unwrap_or(order.kind != OrderKind::Serialize),
+                passes_restarts: !is_any && !awaits_minimum,
                 constraint: Some(number),
             });
         };
@@ -163,7 +185,7 @@ impl Board<'_> {
         };
         let interleaved = matches!(&self.units[then].shape, Shape::Clone(copies) if copies.interleave);
         let clone = matches!(firsts, [first] if matches!(self.units[*first].shape, Shape::Clone(_)));
-        if !interleaved || !clone || least > 0 {
+        if !interleaved || !clone || least > 0 || is_any {
             return add(firsts.iter().flat_map(sets).collect(), self.singles(then));
         }
         for copy in &self.units[then].members {

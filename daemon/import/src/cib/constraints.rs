@@ -248,16 +248,54 @@ impl<'a> Converter<'a> {
             order.first_action = Some(first).filter(|action| *action != Action::Start);
             order.then_action = ordered_action(element, "then-action")?.filter(|action| *action != first);
         }
-        if require_all == Some(false) && sets.is_empty() {
-            // The old spelling of clone-min = 1.
-            let clone =
-                self.desired.clones.iter_mut().find(|clone| Some(&clone.name) == order.first.as_ref());
-            clone.map(|clone| clone.clone_min.get_or_insert(1));
+        let is_plain_clone: bool = self
+            .desired
+            .clones
+            .iter()
+            .any(|clone| Some(&clone.name) == order.first.as_ref() && clone.clone_min.is_none());
+        if require_all == Some(false) && is_plain_clone {
+            order = after_any_instance(order);
         }
+        self.note_order_differences(element, &order);
         order.name = self.name(element, "order");
         self.desired.orders.push(order);
         Ok(())
     }
+
+    fn note_order_differences(&self, element: Element<'a>, order: &Order) {
+        let has_minimum = |name: &String| {
+            self.desired.clones.iter().any(|clone| clone.name == *name && clone.clone_min.is_some())
+        };
+        let is_group = |name: &String| self.desired.groups.iter().any(|group| group.name == *name);
+        if order.first_action.is_some() && order.first.iter().any(has_minimum) {
+            element.note("clone_min applies only to an order after the clone's start");
+        }
+        for (index, set) in order.sets.iter().enumerate() {
+            let has_next: bool = index + 1 < order.sets.len();
+            if has_next && !set.require_all && set.resources.iter().any(is_group) {
+                element.note("with require-all=false, a group counts only while all its members can run; Pacemaker also counts a stopped one");
+            }
+            if set.resources.iter().any(has_minimum) {
+                element.note("clone_min also applies in a set, where Pacemaker ignores it");
+            }
+        }
+    }
+}
+
+/// `require-all="false"` after a clone is the old spelling of `clone-min="1"`, but applies to this order alone.
+fn after_any_instance(order: Order) -> Order {
+    let set = |name: Option<String>, action: Option<Action>, require_all: bool| ResourceSet {
+        resources: name.into_iter().collect(),
+        sequential: require_all,
+        require_all,
+        role: None,
+        action,
+    };
+    let sets: Vec<ResourceSet> = vec![
+        set(order.first, order.first_action, false),
+        set(order.then, order.then_action.or(order.first_action), true),
+    ];
+    Order { sets, kind: order.kind, symmetrical: order.symmetrical, ..Order::default() }
 }
 
 /// `Started` means any role.
