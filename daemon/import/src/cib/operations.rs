@@ -73,7 +73,18 @@ impl<'a> Converter<'a> {
             element.skip("it is disabled");
             return None;
         }
-        Some(self.operation(primitive, Some(element), action, interval_ms))
+        let mut operation: Operation = self.operation(primitive, Some(element), action, interval_ms);
+        if primitive.is_promotable && interval_ms > 0 && operation.role.is_none() {
+            if element.get("role").and_then(role) == Some(Role::Started) {
+                element.skip(
+                    "Pacemaker never runs it, because no instance of a promotable clone has the role Started",
+                );
+                return None;
+            }
+            // Without a role, Ringbeat would run it on the promoted instance too.
+            operation.role = Some(Role::Unpromoted);
+        }
+        Some(operation)
     }
 
     fn operation(

@@ -79,3 +79,20 @@ fn the_next_set_stops_only_with_the_last_member() {
         }
     }
 }
+
+#[test]
+fn a_monitor_without_a_role_leaves_the_promoted_instance_alone() {
+    let database: String = format!(
+        "<primitive id='a' {DUMMY}><operations><op name='monitor' interval='7s'/><op name='monitor' interval='5s' role='Started'/>
+         <op name='monitor' interval='3s' role='Promoted'/></operations></primitive>"
+    );
+    for (resources, expected) in [
+        (clone_of(&database, "promotable", "true"), [vec![3000], vec![7000]]),
+        (format!("<master id='all'><group id='g'>{database}</group></master>"), [vec![3000], vec![7000]]),
+        (clone_of(&database, "promotable", "false"), [vec![7000, 5000], vec![7000, 5000]]),
+    ] {
+        let monitors: Vec<Vec<u64>> =
+            running(&resources, "").1.instances.into_iter().map(|instance| instance.monitors).collect();
+        assert_eq!(monitors, expected, "{resources}");
+    }
+}
