@@ -49,14 +49,20 @@ pub fn check_plannable(desired: &Desired, nodes: &[String]) -> Result<(), Invali
 pub fn check_change(desired: &Desired, before: &str, nodes: &[String]) -> Result<(), InvalidConfig> {
     let mut found = faults(desired, nodes);
     if !found.is_empty() {
-        let (old, fatal) = (faults(&parse(before).unwrap_or_default(), nodes), desired.check(&[]));
+        let former: Desired = parse(before).unwrap_or_default();
+        let (mut old, fatal) = (faults(&former, nodes), desired.check(&[]));
+        if desired.clone_instances(nodes.len()) <= former.clone_instances(nodes.len()) {
+            old.extend(desired.excess_instances(nodes.len()));
+        }
         found.retain(|fault| fatal.contains(fault) || old.iter().all(|old| old.what != fault.what));
     }
     refuse_any(&found)
 }
 
 fn faults(desired: &Desired, nodes: &[String]) -> Vec<Fault> {
-    desired.check(&nodes.iter().map(String::as_str).collect::<Vec<_>>())
+    let mut found: Vec<Fault> = desired.check(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
+    found.extend(desired.excess_instances(nodes.len()));
+    found
 }
 
 fn refuse_any(faults: &[Fault]) -> Result<(), InvalidConfig> {
@@ -85,5 +91,28 @@ mod tests {
         let twice = "[[resource]]\nname = \"a\"\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\n".repeat(2);
         let error = check(&parse(&twice).expect("well-formed"), &[]).expect_err("a duplicate");
         assert!(error.to_string().starts_with("resource a: "), "{error}");
+    }
+
+    #[test]
+    fn too_many_clone_instances_are_refused_unless_they_are_stored() {
+        let names: Vec<String> = (0..32).map(|number| format!("r{number}")).collect();
+        let resources: String = names
+            .iter()
+            .map(|name| format!("[[resource]]\nname = '{name}'\nkind = 'lsb'\nagent = 'a'\n"))
+            .collect();
+        let text = |instances: u32| {
+            format!(
+                "group = [{{ name = 'g', members = {names:?} }}]\nclone = [{{ name = 'c', of = 'g', clone_max = {instances} }}]\n{resources}"
+            )
+        };
+        let desired = |instances: u32| parse(&text(instances)).expect("well-formed");
+        for nodes in [vec![], vec!["n1".to_owned()]] {
+            assert_eq!(check(&desired(512), &nodes), Ok(()));
+            let error: String = check_plannable(&desired(513), &nodes).expect_err("too many").to_string();
+            assert!(error.contains("16416 clone instances in all; the limit is 16384"), "{error}");
+            let is_accepted = |instances: u32| proposal(&text(instances), &text(600), &nodes).is_ok();
+            assert_eq!([599, 600, 601].map(is_accepted), [true, true, false]);
+        }
+        assert_eq!(desired(600).check(&[]), [], "a daemon opens it");
     }
 }

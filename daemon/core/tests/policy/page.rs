@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use ringbeat_core::limits::STATE_VALUE_MAX;
 use ringbeat_core::policy::desired::{
-    ALERTS_MAX, CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Desired, ENVIRONMENT_BYTES_MAX, MEMBERS_MAX,
-    NAME_BYTES_MAX, NODE_ADDRESSES_MAX, NOTIFY_SCRIPTS_MAX, OPERATIONS_MAX, Properties, REACH_ADDRESSES_MAX,
-    REACHES_MAX, RECIPIENTS_MAX, RESOURCES_MAX, RULE_DEPTH_MAX, Reach, SERVICE_PARAMETERS, TRACKS_MAX,
-    VALUE_BYTES_MAX, VALUES_MAX,
+    ALERTS_MAX, CLONE_INSTANCES_MAX, CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Desired,
+    ENVIRONMENT_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, NODE_ADDRESSES_MAX, NOTIFY_SCRIPTS_MAX,
+    OPERATIONS_MAX, Properties, REACH_ADDRESSES_MAX, REACHES_MAX, RECIPIENTS_MAX, RESOURCES_MAX,
+    RULE_DEPTH_MAX, Reach, SERVICE_PARAMETERS, TRACKS_MAX, VALUE_BYTES_MAX, VALUES_MAX,
 };
 
 const PAGE: &str = include_str!("../../../../docs/reference/cluster-configuration.md");
@@ -163,6 +163,7 @@ fn limits_are_the_real_ones() {
         CONSTRAINTS_MAX.to_string(),
         MEMBERS_MAX.to_string(),
         COPIES_MAX.to_string(),
+        CLONE_INSTANCES_MAX.to_string(),
         DEVICES_MAX.to_string(),
         OPERATIONS_MAX.to_string(),
         VALUES_MAX.to_string(),
