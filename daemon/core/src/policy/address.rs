@@ -50,6 +50,11 @@ impl Board<'_> {
             self.units[*unit].resource.is_some_and(|it| self.resources[it].kind == Some(Kind::Address))
         };
         let group = self.units[unit].parent.filter(|parent| self.units[*parent].shape == Shape::Group);
+        let has_address: bool =
+            is_address(&unit) || group.is_some_and(|group| self.units[group].members.iter().any(is_address));
+        if !has_address {
+            return;
+        }
         let (mut together, mut taken) = (0, vec![0; self.hosts.len()]);
         for other in (0..self.units.len()).filter(is_address) {
             let found = &self.units[other];

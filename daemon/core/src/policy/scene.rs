@@ -11,6 +11,9 @@ use super::status::{Instance, NodeState, NodeStatus, Status};
 /// Plans in a row after which it is given up that nothing is left to do.
 const PLANS_MAX: usize = 32;
 
+/// Positions in [`Status::instances`], by resource and node.
+type InstancePositions = BTreeMap<(String, String), Vec<usize>>;
+
 /// A status in which all of these nodes are there, and nothing runs.
 pub fn beginning<'n>(nodes: impl IntoIterator<Item = &'n str>) -> Status {
     Status { nodes: nodes.into_iter().map(NodeStatus::online).collect(), ..Status::default() }
@@ -34,10 +37,28 @@ pub fn settle(desired: &Desired, mut status: Status) -> (Vec<Plan>, Status) {
 pub fn carry_out(desired: &Desired, status: &Status, plan: &Plan) -> Status {
     let mut after = status.clone();
     after.locks.clone_from(&plan.locks);
+    let mut positions: InstancePositions = positions_in(&after);
     for step in &plan.steps {
-        apply(desired, &mut after, step);
+        if matches!(step.task, Task::Fence | Task::Release) {
+            apply(desired, &mut after, step);
+            positions = positions_in(&after);
+            continue;
+        }
+        let key: (String, String) = (step.resource.clone().unwrap_or_default(), step.node.clone());
+        let known: &mut Vec<usize> = positions.entry(key).or_default();
+        let count: usize = after.instances.len();
+        update(desired, instance(desired, &mut after, step, known.iter().copied()), step);
+        known.extend(count..after.instances.len());
     }
     after
+}
+
+fn positions_in(status: &Status) -> InstancePositions {
+    let mut positions = InstancePositions::new();
+    for (position, instance) in status.instances.iter().enumerate() {
+        positions.entry((instance.resource.clone(), instance.node.clone())).or_default().push(position);
+    }
+    positions
 }
 
 /// One step that succeeded.
@@ -51,8 +72,12 @@ pub fn apply(desired: &Desired, status: &mut Status, step: &Step) {
         status.instances.retain(|instance| instance.node != step.node);
         return;
     }
+    let count: usize = status.instances.len();
+    update(desired, instance(desired, status, step, 0..count), step);
+}
+
+fn update(desired: &Desired, instance: &mut Instance, step: &Step) {
     let promotable = is_promotable(desired, step.resource.as_deref().unwrap_or_default());
-    let instance = instance(desired, status, step);
     instance.in_flight = None;
     instance.unverified &= step.task != Task::Probe;
     if matches!(step.task, Task::Start | Task::MigrateFrom | Task::Stop) {
@@ -85,15 +110,20 @@ pub fn apply(desired: &Desired, status: &mut Status, step: &Step) {
     }
 }
 
-fn instance<'s>(desired: &Desired, status: &'s mut Status, step: &Step) -> &'s mut Instance {
+fn instance<'s>(
+    desired: &Desired,
+    status: &'s mut Status,
+    step: &Step,
+    mut candidates: impl Iterator<Item = usize>,
+) -> &'s mut Instance {
     let resource = step.resource.clone().unwrap_or_default();
     let copy = step.copy.filter(|_| is_unique(desired, &resource));
     let same = |instance: &Instance| {
-        instance.resource == resource
+        (instance.copy == copy || copy.is_none())
+            && instance.resource == resource
             && instance.node == step.node
-            && (instance.copy == copy || copy.is_none())
     };
-    let place = status.instances.iter().position(same).unwrap_or_else(|| {
+    let place = candidates.find(|position| same(&status.instances[*position])).unwrap_or_else(|| {
         status.instances.push(Instance {
             resource: resource.clone(),
             node: step.node.clone(),
