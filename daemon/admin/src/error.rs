@@ -4,6 +4,15 @@ use thiserror::Error;
 
 /// A name with more typos than this is not suggested.
 const TYPOS_MAX: usize = 2;
+/// Faults in one message.
+const FAULTS_SHOWN_MAX: usize = 20;
+
+/// The first faults, one on each line, and the number of the others.
+pub fn fault_list(faults: &[String]) -> String {
+    let (shown, others) = faults.split_at(faults.len().min(FAULTS_SHOWN_MAX));
+    let list: String = shown.join("\n  ");
+    if others.is_empty() { list } else { format!("{list}\n  and {} more; correct these first", others.len()) }
+}
 
 /// Why an edit cannot be made.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -37,7 +46,7 @@ impl EditError {
 
 /// A cluster configuration that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{}", faults.join("\n  "))]
+#[error("{}", fault_list(faults))]
 pub struct InvalidConfig {
     /// Each problem with its place; at least one.
     pub faults: Vec<String>,

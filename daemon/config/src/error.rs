@@ -241,7 +241,8 @@ impl ConfigError {
             }
             Self::FileUnreadable { .. } => "run as root, and check that the path is a readable file".into(),
             Self::FileTooLarge { .. } => {
-                "check the path: a node configuration is only a few kilobytes".into()
+                "check the path, or shorten the file: node and cluster configurations both have this limit"
+                    .into()
             }
             Self::NotUtf8 { .. } => "save the file as UTF-8, or retype the marked character".into(),
             Self::Syntax { .. } => {

@@ -92,8 +92,8 @@ pub(crate) fn services(
         }
         if services.len() == ADDRESSES_MAX {
             return refuse(
-                "there are too many [[address]] entries",
-                "the maximum is 62; remove some entries",
+                &format!("the limit is {ADDRESSES_MAX} [[address]] entries"),
+                "remove some entries, or make them `address` resources of the cluster configuration",
             );
         }
         if let Some(name) = raw.interface.as_ref().filter(|name| !is_interface_name(name.get_ref())) {

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use ringbeat_admin::error::EditError;
+use ringbeat_admin::error::{EditError, fault_list};
 use ringbeat_admin::states::FailoverPhase;
 use ringbeat_admin::view::ViewError;
 use ringbeat_client::Error as Cpg;
@@ -70,7 +70,7 @@ pub(crate) enum Failure {
         known: Vec<String>,
     },
     /// A desired state that cannot be.
-    #[error("{file}: {}", faults.join("\n  "))]
+    #[error("{file}: {}", fault_list(faults))]
     Desired {
         /// Where it was read.
         file: String,
@@ -78,7 +78,7 @@ pub(crate) enum Failure {
         faults: Vec<String>,
     },
     /// A desired state that cannot work on the nodes.
-    #[error("the configuration failed validation on the nodes:\n  {}", errors.join("\n  "))]
+    #[error("the configuration failed validation on the nodes:\n  {}", fault_list(errors))]
     Unfit {
         /// Why not, and where.
         errors: Vec<String>,

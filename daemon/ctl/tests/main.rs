@@ -3,4 +3,5 @@
 mod command;
 mod desired;
 mod import;
+mod limits;
 mod setup;
