@@ -1,5 +1,7 @@
 //! Finds the problems in a snapshot. They decide the exit code of `ringbeat mon` and the metric `ringbeat_health`.
 
+use std::collections::BTreeSet;
+
 use ringbeat_control::HealthLevel::{Critical, Warning};
 use ringbeat_control::admin::OperationKind;
 use ringbeat_control::{
@@ -31,7 +33,8 @@ impl ProblemList {
         names: impl Iterator<Item = &'a String>,
     ) {
         let mut names: Vec<&str> = names.map(String::as_str).collect();
-        names.dedup();
+        let mut seen: BTreeSet<&str> = BTreeSet::new();
+        names.retain(|name| seen.insert(name));
         let more = names.len().saturating_sub(NAMES_MAX);
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
         names.truncate(NAMES_MAX);
@@ -216,5 +219,17 @@ fn links(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
         let silent = link.peers.iter().filter(|peer| is_silent(peer.state) && is_member(peer.id));
         let text = format!("no heartbeats on link {} ({}) from", link.id, link.interface);
         list.add_all(Warning, "link_degraded", &text, silent.map(|peer| &peer.name));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_listed_once() {
+        let mut list = ProblemList::default();
+        list.add_all(Warning, "code", "failed", ["web", "db", "web", "db"].map(str::to_owned).iter());
+        assert_eq!(list.0[0].text, "failed: web, db");
     }
 }
