@@ -66,6 +66,7 @@ pub fn order_of(act: &Act, descriptions: &Descriptions) -> Result<Order, String>
         every,
         is_gated: act.fence == Fence::Lease,
         begin_by_ns: None,
+        is_managed: resource.meta.is_managed != Some(false) && resource.meta.maintenance != Some(true),
         accepts_hung: !resource
             .operations
             .iter()

@@ -33,6 +33,7 @@ pub(crate) enum Message {
     Known(String),
     Environment(BTreeMap<String, String>),
     Care(String, Care),
+    Release(String),
 }
 
 /// What all orders share.
@@ -67,6 +68,8 @@ pub(crate) struct Lane {
     is_new: Cell<bool>,
     /// Of a systemd unit.
     deaths: Cell<Option<UnitDeaths>>,
+    /// The systemd unit that was given a drop-in.
+    ordered_unit: Cell<Option<String>>,
     repeating: RefCell<BTreeMap<u64, Rc<Recall>>>,
 }
 
@@ -134,6 +137,7 @@ pub(crate) async fn dispatch(
                 }
             }
             Message::Environment(variables) => *desk.environment.borrow_mut() = variables,
+            Message::Release(resource) => desk.release(resource),
             Message::Care(resource, care) => desk.lane(&resource, false).set_care(care),
         }
     }
@@ -229,6 +233,7 @@ impl Desk {
                 care: watch::Sender::new(Care::default()),
                 is_new: Cell::new(true),
                 deaths: Cell::new(None),
+                ordered_unit: Cell::new(None),
                 repeating: RefCell::default(),
             })
         });
@@ -262,11 +267,7 @@ impl Desk {
                 outcome
             }
             Agent::Service(service) => self.serve(lane, order, service, recalled).await,
-            Agent::Systemd(unit) => {
-                let bus = self.settings.bus.as_deref();
-                let done = agent::systemd::act(bus, unit, order.action, order.timeout, &lane.deaths);
-                self.finish(order, done, recalled).await
-            }
+            Agent::Systemd(unit) => self.run_unit(lane, order, unit, recalled).await,
             Agent::Fence(_) if order.action == Action::OnAgain => {
                 self.end_reboot(lane, order, recalled).await
             }
@@ -281,6 +282,39 @@ impl Desk {
         };
         outcome.ended_ns = (self.settings.clock)();
         outcome
+    }
+
+    async fn run_unit(
+        &self,
+        lane: &Lane,
+        order: &Order,
+        unit: &str,
+        recalled: impl Future<Output = ()>,
+    ) -> Outcome {
+        let (bus, drop_ins) = (self.settings.bus.as_deref(), &self.settings.shutdown_order);
+        if order.action == Action::Stop {
+            lane.ordered_unit.set(None);
+            agent::systemd::remove_drop_in(bus, unit, drop_ins).await;
+        }
+        let done = agent::systemd::act(bus, unit, order.action, order.timeout, &lane.deaths);
+        let outcome: Outcome = self.finish(order, done, recalled).await;
+        let is_running: bool = order.action != Action::Stop && outcome.code == Code::Success;
+        // After the start, so that the service does not wait for systemd's reload.
+        if is_running && order.is_managed {
+            lane.ordered_unit.set(Some(unit.to_owned()));
+            agent::systemd::add_drop_in(bus, unit, drop_ins).await;
+        }
+        outcome
+    }
+
+    fn release(&self, resource: String) {
+        let Some(lane) = self.lanes.borrow().get(&(resource, false)).cloned() else { return };
+        let Some(unit) = lane.ordered_unit.take() else { return };
+        let settings: Rc<Settings> = Rc::clone(&self.settings);
+        tokio::task::spawn_local(async move {
+            let _turn = lane.turn.lock().await;
+            agent::systemd::remove_drop_in(settings.bus.as_deref(), &unit, &settings.shutdown_order).await;
+        });
     }
 
     fn is_late(&self, order: &Order) -> bool {

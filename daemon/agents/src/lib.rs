@@ -49,6 +49,7 @@ use std::thread::JoinHandle;
 
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 
+pub use self::agent::shutdown_order::ShutdownOrder;
 pub use self::cgroup::{CgroupError, Former, Tree};
 pub use self::check::{Check, REACH_MAX};
 pub use self::checksum::internet_checksum;
@@ -81,6 +82,8 @@ pub struct Settings {
     pub actions_max: usize,
     /// The address of the bus where systemd is; None: the system's.
     pub bus: Option<String>,
+    /// The drop-ins of systemd units.
+    pub shutdown_order: ShutdownOrder,
     /// `OCF_ROOT`, `/usr/lib/ocf` on Debian.
     pub ocf_root: PathBuf,
     /// `HA_RSCTMP`: where agents remember what they have started. It must be empty after a boot; it is made.
@@ -163,6 +166,11 @@ impl Agents {
     /// What follows the death of a service from now on, as [`Service::care`] has it for its start.
     pub fn set_care(&self, resource: &str, care: Care) {
         self.send(Message::Care(resource.to_owned(), care));
+    }
+
+    /// The cluster no longer runs this resource here. If it is a systemd unit, that loses its drop-in.
+    pub fn release(&self, resource: &str) {
+        self.send(Message::Release(resource.to_owned()));
     }
 
     /// Calls off an order, or a monitor that repeats. Its outcome is [`Code::Cancelled`], unless it came to its end before.

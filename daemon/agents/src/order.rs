@@ -38,6 +38,8 @@ pub struct Order {
     pub begin_by_ns: Option<u64>,
     /// The stop of a gated service succeeds once all its processes have been sent SIGKILL, even if some hang in the kernel.
     pub accepts_hung: bool,
+    /// The cluster stops this resource at shutdown, so a running systemd unit gets a [drop-in](crate::ShutdownOrder).
+    pub is_managed: bool,
 }
 
 impl Order {
@@ -56,6 +58,7 @@ impl Order {
             is_gated: false,
             begin_by_ns: None,
             accepts_hung: false,
+            is_managed: false,
         }
     }
 }

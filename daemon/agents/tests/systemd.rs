@@ -272,3 +272,33 @@ fn a_real_systemd_does_what_it_is_asked() {
     assert_eq!(stand.act("web", MONITOR, &gone).code, Code::Installed);
     stand.must("web", Action::Stop, &gone);
 }
+
+#[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
+fn at_shutdown_a_unit_runs_until_the_cluster_stops_it() {
+    if !Path::new("/lib/systemd/systemd").exists() {
+        return skip("/lib/systemd/systemd is missing");
+    }
+    let Some(stand) = stand().filter(|_| is_root()) else { return };
+    let _systemd = Systemd::start(&stand);
+    let run = |name: &str, action: Action, is_managed: bool| {
+        let order: Order = stand.new_order(name, action, Agent::Systemd(name.to_owned()));
+        assert_eq!(stand.run(Order { is_managed, ..order }).code, Code::Success, "{action:?} of {name}");
+    };
+    let has_drop_in =
+        |name: &str| stand.path(&format!("dbus/runtime/{name}.service.d/50-ringbeat.conf")).exists();
+    run("daemon", Action::Start, false);
+    run("follower", Action::Start, true);
+    run("web", Action::Start, true);
+    assert_eq!(["daemon", "follower", "web"].map(has_drop_in), [false, false, true]);
+    stand.agents.release("web");
+    until("the drop-in is gone", || !has_drop_in("web"));
+
+    // A probe adopts the unit again.
+    run("web", MONITOR, true);
+    run("closing", Action::Start, false);
+    until("the daemon is stopping", || stand.path("dbus/stopping").exists());
+    run("web", MONITOR, true);
+    run("web", Action::Stop, true);
+    assert!(!has_drop_in("web"));
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringbeat_adapters::known::known;
 use ringbeat_adapters::orders::care_of;
-use ringbeat_agents::{Agents, Care, Order, Settings, Tree, send_reload_signal};
+use ringbeat_agents::{Agents, Care, Order, Settings, ShutdownOrder, Tree, send_reload_signal};
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::failover::{Act, Key, Version};
@@ -51,6 +51,7 @@ impl ActionRunner {
             clock: boot_ns,
             actions_max,
             bus: None,
+            shutdown_order: ShutdownOrder::of_this_daemon(),
             is_secret: ringbeat_admin::redact::is_secret_name,
             passwords_in: ringbeat_admin::redact::passwords_in,
             ocf_root: OCF_ROOT.into(),
@@ -101,6 +102,7 @@ impl ActionRunner {
     /// A resource no longer runs here. In a trial it may be the other engine's now, and no later daemon must find its processes.
     pub(super) fn forget(&mut self, key: &Key, controller: &Controller) {
         self.starts.forget(key);
+        self.agents.release(&key.name());
         self.cgroups.iter().filter(|_| controller.is_trial()).for_each(|tree| tree.disown(&key.name()));
     }
 

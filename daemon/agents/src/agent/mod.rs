@@ -6,6 +6,7 @@ pub(crate) mod log;
 pub(crate) mod lsb;
 pub(crate) mod ocf;
 pub(crate) mod secrets;
+pub(crate) mod shutdown_order;
 pub(crate) mod systemd;
 
 use std::collections::BTreeMap;

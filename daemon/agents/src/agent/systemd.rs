@@ -6,7 +6,7 @@
 //! While systemd is executed anew (`systemctl daemon-reexec`) nobody answers, and its units run on. So it is asked again until
 //! somebody does, and who never does says nothing of them.
 //!
-//! Deliberately not here: signals of the bus, which would need a connection that lasts, and drop-ins for units.
+//! Deliberately not here: signals of the bus, which would need a connection that lasts.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -17,6 +17,7 @@ use zbus::connection::{Builder, Connection};
 use zbus::zvariant::{DynamicType, OwnedObjectPath, OwnedValue};
 
 use super::Refusal;
+use super::shutdown_order::{DROP_IN_NAME, ShutdownOrder};
 use crate::order::{Action, Code};
 
 const NAME: &str = "org.freedesktop.systemd1";
@@ -47,6 +48,9 @@ const UNANSWERED: [&str; 6] =
 /// Between two questions whether a job is done, or whether somebody answers by now; twice as long each time.
 const ASK_FIRST: Duration = Duration::from_millis(2);
 const ASK_LAST: Duration = Duration::from_millis(100);
+
+/// The longest wait for systemd to read a change of drop-ins. It continues without the daemon.
+const RELOAD_WAIT: Duration = Duration::from_secs(10);
 
 /// Errors by which systemd refuses to queue a job.
 const NO_JOB: [&str; 4] = [
@@ -92,8 +96,7 @@ pub(crate) async fn act(
     if bus.is_none() && !Path::new(BOOTED).exists() {
         return Err((Code::Installed, "systemd is not running on this node".to_owned()));
     }
-    let has_type = unit.rsplit_once('.').is_some_and(|(_, end)| TYPES.contains(&end));
-    let unit = if has_type { unit.to_owned() } else { format!("{unit}.service") };
+    let unit: String = full_name(unit);
     let (began, mut pause) = (Instant::now(), ASK_FIRST);
     loop {
         match attempt(bus, &unit, action, deaths).await {
@@ -103,6 +106,57 @@ pub(crate) async fn act(
             done => return done,
         }
         pause = (pause * 2).min(ASK_LAST);
+    }
+}
+
+fn full_name(unit: &str) -> String {
+    let has_type = unit.rsplit_once('.').is_some_and(|(_, end)| TYPES.contains(&end));
+    if has_type { unit.to_owned() } else { format!("{unit}.service") }
+}
+
+/// Gives a running unit its drop-in. A failure is only logged, because the unit is healthy.
+pub(crate) async fn add_drop_in(bus: Option<&str>, unit: &str, order: &ShutdownOrder) {
+    let unit: String = full_name(unit);
+    if order.is_written(&unit) {
+        return;
+    }
+    let added = async {
+        let systemd: Systemd = Systemd::open(bus).await.map_err(refusal)?;
+        if order.contradicts(&systemd.list(&unit, "After").await?) {
+            return Ok(());
+        }
+        order
+            .write(&unit)
+            .map_err(|error| (Code::Generic, format!("{}: {error}", order.directory.display())))?;
+        systemd.reload().await
+    };
+    if let Ok(Err((_, error))) = tokio::time::timeout(RELOAD_WAIT, added).await {
+        tracing::warn!(
+            unit,
+            error,
+            "cannot order the unit before the daemon; put this node in standby before a reboot"
+        );
+    }
+}
+
+/// Removes the drop-in, if the unit has one.
+pub(crate) async fn remove_drop_in(bus: Option<&str>, unit: &str, order: &ShutdownOrder) {
+    let unit: String = full_name(unit);
+    let was_written: bool = order.remove(&unit);
+    let removed = async {
+        // A systemd that is being executed anew reads its files anyway.
+        let Ok(systemd) = Systemd::open(bus).await else { return Ok(()) };
+        // An earlier removal may have ended before its reload.
+        let paths: Vec<String> = systemd.list(&unit, "DropInPaths").await.unwrap_or_default();
+        let is_loaded: bool = paths.iter().any(|path| path.ends_with(DROP_IN_NAME));
+        if was_written || is_loaded { systemd.reload().await } else { Ok(()) }
+    };
+    if let Ok(Err((_, error))) = tokio::time::timeout(RELOAD_WAIT, removed).await {
+        tracing::warn!(
+            unit,
+            error,
+            "systemd still orders the unit before the daemon; run `systemctl daemon-reload`"
+        );
     }
 }
 
@@ -164,6 +218,17 @@ impl Systemd {
     async fn open(bus: Option<&str>) -> zbus::Result<Self> {
         let builder = bus.map_or_else(Builder::system, Builder::address)?;
         builder.build().await.map(Self)
+    }
+
+    /// As `systemctl daemon-reload`.
+    async fn reload(&self) -> Result<(), Refusal> {
+        self.ask(ROOT, MANAGER, "Reload", &()).await.map_err(refusal)
+    }
+
+    /// A unit's property that is a list of names.
+    async fn list(&self, unit: &str, name: &str) -> Result<Vec<String>, Refusal> {
+        let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
+        self.get(&path, UNIT, name).await
     }
 
     /// Gives a job, and waits until it is gone.

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ringbeat_agents::{Action, Agent, Agents, Code, Order, Outcome, Report, Role, Settings, Tree};
+use ringbeat_agents::{
+    Action, Agent, Agents, Code, Order, Outcome, Report, Role, Settings, ShutdownOrder, Tree,
+};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use rustix::time::{ClockId, clock_gettime};
@@ -181,6 +183,10 @@ fn settings(tree: &Tree, folder: &Path, ocf_root: &str) -> Settings {
         clock: now_ns,
         actions_max: 4,
         bus: Some(format!("unix:path={}", folder.join("bus").display())),
+        shutdown_order: ShutdownOrder {
+            directory: folder.join("dbus/runtime"),
+            daemon_unit: "daemon.service",
+        },
         ocf_root: PathBuf::from(ocf_root),
         agents_state: folder.join("state"),
         agents_tools: folder.join("tools"),

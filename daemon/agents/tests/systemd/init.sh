@@ -7,6 +7,8 @@ mount -t proc proc /proc
 mount -t tmpfs tmpfs /run
 mkdir -p /run/lock /run/dbus
 mount --bind "$1" /run/dbus
+mkdir -p /run/dbus/runtime /run/systemd/system
+mount --bind /run/dbus/runtime /run/systemd/system
 mkdir /run/units
 mount --bind "$2" /run/units
 # Whatever a unit of the machine's would tidy up or write is not the machine's.
