@@ -17,7 +17,7 @@ use crate::output::Output;
 
 const OCF_ROOT: &str = "/usr/lib/ocf";
 const FENCE_AGENTS: &str = "/usr/sbin";
-const PACKAGES: &str = "agents come with the packages resource-agents and fence-agents";
+const PACKAGES: &str = "agents come with the packages resource-agents and fence-agents (on Ubuntu: resource-agents-base and resource-agents-extra)";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AgentVerb {
