@@ -67,6 +67,11 @@ impl HostFiles {
         Ok(ScriptIdentity { user: field("/etc/passwd", user, 2)?, group: group? })
     }
 
+    /// Whether /bin/sh is another shell than bash.
+    pub(crate) fn has_other_shell(&self) -> bool {
+        fs::canonicalize(self.path("/bin/sh")).is_ok_and(|shell| !shell.ends_with("bash"))
+    }
+
     pub(crate) fn has_remote_accounts(&self) -> bool {
         let text = self.text("/etc/nsswitch.conf").unwrap_or_default();
         let mut sources =

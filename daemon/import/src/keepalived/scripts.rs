@@ -14,11 +14,11 @@ use crate::host_files::HostFiles;
 
 /// Starts a command whose program has no absolute path.
 pub(super) const PATH_SEARCH: &str = "/usr/bin/env";
-/// Runs a check that is installed, and passes otherwise. `command -v` gives no path for a builtin.
+/// Runs a check that is installed, and passes otherwise. Only a file counts: `command -v` would also find `exit` or `if`.
 const IF_INSTALLED: [&str; 3] = [
     "/bin/sh",
     "-c",
-    r#"p=$(command -v "$0"); case $p in ''|*/*) test -x "$p" || exit 0; esac; exec "$0" "$@""#,
+    r#"case $0 in */*) d=/;; *) d=$PATH;; esac; IFS=:; for p in $d; do test -f "$p/$0" && test -x "$p/$0" && exec "$0" "$@"; done; exit 0"#,
 ];
 const LOCAL_ACCOUNT: &str =
     "if it comes from a directory service, write the numeric ids as `user` and `group`";

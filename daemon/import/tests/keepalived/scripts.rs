@@ -71,6 +71,11 @@ fn a_check_that_could_not_be_inspected_counts_where_it_is_installed() {
     for (command, expected) in [
         ("no-such-program", true),
         ("/etc/group", true),
+        ("exit 1", true),
+        ("if false; then exit 0; fi", true),
+        ("! true", true),
+        ("exec 3</absent", true),
+        ("/bin/false", false),
         ("sleep 0", true),
         ("sleep x", false),
         ("false", false),
@@ -145,4 +150,26 @@ fn a_tracked_process_is_matched_by_its_command_line() {
     });
     child.kill().and_then(|()| child.wait()).expect("its end");
     assert_eq!(found, cases);
+}
+
+/// The results are those of keepalived 2.2.7. None: it disables the check.
+#[test]
+fn a_redirection_counts_only_as_keepalived_reads_it() {
+    for (command, expected) in [
+        ("< /absent", None),
+        ("<absent", None),
+        ("</absent", Some(false)),
+        (" </etc/passwd", Some(true)),
+        ("</etc/passwd && false", Some(true)),
+        ("</absent || true", Some(false)),
+        ("</etc/passwd false", Some(false)),
+    ] {
+        let imported: Imported = import(&[format!(
+            "vrrp_script chk {{\nscript \"{command}\"\n}}\n{}",
+            instance("track_script { chk }")
+        )]);
+        let check: Vec<String> = check_of(&imported);
+        assert_eq!((!check.is_empty()).then(|| passes(&check)), expected, "{command}");
+        assert_eq!(listed(&imported).contains("taken for a program"), expected.is_none(), "{command}");
+    }
 }

@@ -20,6 +20,7 @@ use super::{lvs, virtual_mac};
 use crate::draft::Findings;
 use crate::error::{ImportError, Location};
 use crate::facts::ClusterFacts;
+use crate::host_files::HostFiles;
 
 /// Instances, and sync groups, of one node.
 const INSTANCES_MAX: usize = 1024;
@@ -200,10 +201,6 @@ impl Reader<'_> {
     /// The first argument of a line as a command that starts with an absolute path.
     fn command(&mut self, line: &Statement) -> Option<Vec<String>> {
         let text = line.words.get(1).map_or("", String::as_str);
-        if text.starts_with('<') {
-            // A redirection alone, as in `</dev/tcp/127.0.0.1/80`, is the one case that keepalived gives to a shell.
-            return Some(["/bin/bash", "-c", text].map(str::to_owned).to_vec());
-        }
         let Some(mut words) = command_words(text).filter(|words| !words.is_empty()) else {
             self.ignore(&line.at, line.keyword(), "the command is empty, or a quote is not closed");
             return None;
@@ -212,6 +209,10 @@ impl Reader<'_> {
             let starts = ["|", "&", ">", "1>", "2>", "$(", "`"].iter().any(|it| word.starts_with(it));
             !word.contains(' ') && (starts || word.ends_with(';'))
         };
+        if words[0].starts_with('<') {
+            let has_operator: bool = words.get(1).is_some_and(is_operator);
+            return self.redirection(line, &words, has_operator);
+        }
         if words.iter().any(is_operator) {
             let text = "shell operators are passed as plain arguments, as in keepalived 2; if you need a shell, \
                         use [\"/bin/sh\", \"-c\", ...]";
@@ -229,6 +230,38 @@ impl Reader<'_> {
             words.insert(0, super::scripts::PATH_SEARCH.to_owned());
         }
         Some(words)
+    }
+
+    /// A first word such as `</dev/tcp/127.0.0.1/80` is the one case that keepalived gives to a shell. It quotes the other words.
+    fn redirection(&mut self, line: &Statement, words: &[String], has_operator: bool) -> Option<Vec<String>> {
+        let (first, arguments) = words.split_first()?;
+        let path: &str = first[1..].trim_start();
+        if !path.starts_with('/') {
+            self.ignore(
+                &line.at,
+                line.keyword(),
+                "`<` is taken for a program unless an absolute path follows without a space",
+            );
+            return None;
+        }
+        let is_socket: bool = path.starts_with("/dev/tcp/") || path.starts_with("/dev/udp/");
+        if is_socket && self.facts.files.as_ref().is_some_and(HostFiles::has_other_shell) {
+            self.note(&line.at, line.keyword(), "bash now opens the connection; under keepalived it always fails where /bin/sh is not bash, as on this machine");
+        }
+        let mut script: String = first.clone();
+        if has_operator {
+            // The shell finds no command of that name, which keepalived counts as a success.
+            self.note(
+                &line.at,
+                line.keyword(),
+                "only the redirection counts, as in keepalived, which quotes the operator after it",
+            );
+        } else {
+            for argument in arguments {
+                script += &format!(" '{argument}'");
+            }
+        }
+        Some(vec!["/bin/bash".to_owned(), "-c".to_owned(), script])
     }
 
     /// Reads a keyword that instances and sync groups share, or lists it.
