@@ -54,6 +54,7 @@ fn entries(table: &Table, defaults: Option<&Table>) -> String {
         if line == "{}" || default.is_some_and(|default| inline(default) == line) {
             continue;
         }
+        let key: String = key_text(key);
         text += &match value {
             Value::Array(items) if line.len() > LINE_COLUMNS => {
                 let items: String = items.iter().map(|item| format!("    {},\n", inline(item))).collect();

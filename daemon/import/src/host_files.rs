@@ -5,6 +5,9 @@ use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use crate::error::{ImportError, Location};
+use crate::text::{decode, read_bytes};
+
 /// The search path of systemd's services, and of Ringbeat's scripts.
 const PATH: [&str; 6] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 /// What is read of a script. More is not searched.
@@ -50,6 +53,22 @@ impl HostFiles {
         let length = fs::metadata(&path).ok().filter(Metadata::is_file)?.len();
         File::open(path).ok()?.take(length.min(SCRIPT_BYTES_MAX)).read_to_end(&mut bytes).ok()?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// A configuration file in any encoding; none if there is no such regular file.
+    pub(crate) fn settings(&self, path: &str) -> Result<Option<String>, ImportError> {
+        self.find(path).map(|found| decode(&read_bytes(&self.path(&found))?, path)).transpose()
+    }
+
+    /// The paths that match an absolute pattern, in alphabetical order. A directory that this user cannot list is an error.
+    pub(crate) fn matching(&self, pattern: &str) -> Result<Vec<String>, ImportError> {
+        let root: String = glob::Pattern::escape(self.root.to_string_lossy().trim_end_matches('/'));
+        let paths = glob::glob(&format!("{root}{pattern}")).into_iter().flatten().map(|found| {
+            let path: PathBuf =
+                found.map_err(|error| Location::of_file(pattern).unreadable(error.error()))?;
+            Ok(format!("/{}", path.strip_prefix(&self.root).unwrap_or(&path).display()))
+        });
+        paths.collect()
     }
 
     /// The error says which name is unknown.

@@ -8,6 +8,7 @@ pub mod cib;
 mod cluster_text;
 pub mod corosync;
 mod draft;
+mod environment_file;
 mod error;
 mod facts;
 mod format;

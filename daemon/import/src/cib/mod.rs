@@ -6,8 +6,10 @@
 mod alerts;
 mod constraints;
 mod dependencies;
+mod environment;
 mod fencing;
 mod history;
+mod machine;
 mod nodes;
 mod operations;
 mod pairs;
@@ -27,12 +29,15 @@ use ringbeat_core::policy::desired::{
     Desired, FenceDevice, Meta, Moment, NAME_BYTES_MAX, NoQuorumPolicy, Value,
 };
 
+use self::environment::PacemakerEnvironment;
+pub use self::machine::LocalMachine;
 use self::pairs::Pairs;
 use self::rules::RuleScope;
 pub use self::xml::{DEPTH_MAX, XML_NODES_MAX};
 use self::xml::{Element, Tree};
 use crate::cluster_text::cluster_text;
 use crate::error::{ImportError, Location};
+use crate::host_files::HostFiles;
 use crate::imported::{Imported, Note};
 use crate::node_names::CibNode;
 use crate::toml_writer::TomlWriter;
@@ -57,19 +62,30 @@ pub struct CibOptions {
     pub sbd_settings: Option<String>,
     /// A takeover will follow, which takes the steps on the hosts.
     pub is_trial: bool,
+    /// The machine that runs the import.
+    pub machine: Option<LocalMachine>,
 }
 
 impl CibOptions {
-    /// This machine's clock, time zone and sbd settings.
+    /// This machine's clock, time zone and files.
     pub fn of_this_host() -> Self {
         let now = Moment(u64::try_from(Timestamp::now().as_second()).unwrap_or(0));
         let sbd_settings = SBD_SETTINGS_PATHS.iter().find_map(|path| std::fs::read_to_string(path).ok());
-        Self { now, zone: TimeZone::system(), models_pacemaker: false, sbd_settings, is_trial: false }
+        let hostname: String = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let machine = Some(LocalMachine::new(hostname.trim(), HostFiles::new("/")));
+        Self { zone: TimeZone::system(), sbd_settings, machine, ..Self::at(now) }
     }
 
     /// A fixed time, in UTC.
     pub fn at(now: Moment) -> Self {
-        Self { now, zone: TimeZone::UTC, models_pacemaker: false, sbd_settings: None, is_trial: false }
+        Self {
+            now,
+            zone: TimeZone::UTC,
+            models_pacemaker: false,
+            sbd_settings: None,
+            machine: None,
+            is_trial: false,
+        }
     }
 }
 
@@ -117,9 +133,15 @@ impl Cib {
         converter.convert(configuration);
         let status = converter.convert_status(root);
         configuration.note_unread();
-        let notes = tree.notes()?;
+        let mut notes = tree.notes()?;
         converter.open.extend(tree.losses());
         let faults = converter.faults(&file);
+        if let Some(node) = converter.local_node {
+            let environment = PacemakerEnvironment::read(&node.files, &file);
+            converter.desired.agent_environment = environment.variables;
+            converter.open.extend(environment.open);
+            notes.extend(environment.notes);
+        }
         let descriptions = converter.sources.iter().filter_map(|((table, name), element)| {
             Some(((table.replace(' ', "_"), name.clone()), element.get("description")?.to_owned()))
         });
@@ -231,6 +253,8 @@ struct Primitive<'a> {
 
 struct Converter<'a> {
     scope: RuleScope<'a>,
+    /// This machine, if it is one of the nodes.
+    local_node: Option<&'a LocalMachine>,
     desired: Desired,
     open: Vec<ImportError>,
     resource_defaults: Vec<Element<'a>>,
@@ -265,6 +289,7 @@ impl<'a> Converter<'a> {
             operation_defaults: configuration.all("op_defaults"),
             resource_defaults,
             scope,
+            local_node: None,
             desired: Desired::default(),
             open: Vec::new(),
             node_numbers: BTreeMap::new(),
@@ -306,6 +331,7 @@ impl<'a> Converter<'a> {
         operations.set(&mut self.desired.cluster.operation_timeout_ms, "timeout", properties::timeout_ms);
         operations.pair("record-pending");
         self.convert_nodes(configuration, properties.text("cluster-name"));
+        self.local_node = options.machine.as_ref().filter(|machine| machine.is_among(&self.desired.nodes));
         self.convert_resources(configuration);
         self.convert_constraints(configuration);
         self.check_drbd_bans(configuration);

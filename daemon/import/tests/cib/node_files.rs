@@ -1,0 +1,93 @@
+//! What the import of a CIB takes from the files of a node.
+
+use std::fs;
+
+use ringbeat_core::policy::desired::Desired;
+use ringbeat_import::HostFiles;
+use ringbeat_import::cib::{Cib, CibOptions, LocalMachine};
+
+use super::{NOW, notes};
+
+pub(super) const COROSYNC: (&str, &str) = (
+    "etc/corosync/corosync.conf",
+    "totem {\ncluster_name: shop\n}\nnodelist {\nnode {\nring0_addr: n2\nnodeid: 2\n}\nnode {\nname: n1\nnodeid: 1\nring0_addr: 192.0.2.1\n}\n}\n",
+);
+
+/// Imports the resources of n1 and n2 on a machine with this name and these files.
+pub(super) fn import_on(host: &str, files: &[(&str, impl AsRef<[u8]>)], resources: &str) -> Cib {
+    let root = tempfile::tempdir().expect("a directory");
+    for (path, bytes) in files {
+        let path = root.path().join(path);
+        fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+        fs::write(path, bytes).expect("a file");
+    }
+    let machine = Some(LocalMachine::new(host, HostFiles::new(root.path())));
+    let text: String = format!(
+        "<configuration><nodes><node id='1' uname='n1'/><node id='2' uname='n2'/></nodes><resources>{resources}</resources></configuration>"
+    );
+    Cib::parse(&text, "cib.xml", &CibOptions { machine, is_trial: true, ..CibOptions::at(NOW) })
+        .expect("a CIB")
+}
+
+fn variables(cib: &Cib) -> Vec<String> {
+    let written: Desired = toml::from_str(&cib.imported().cluster.expect("a text")).expect("TOML");
+    written.agent_environment.iter().map(|(name, value)| format!("{name}={value}")).collect()
+}
+
+#[test]
+fn variables_are_read_as_people_write_them() {
+    for (text, expected, note_count) in [
+        ("a=http://me:p#w@proxy:3128/?x=1", "a=http://me:p#w@proxy:3128/?x=1", 0),
+        ("# it's off\n; a=0\n\n \ta = b, c \t\n", "a=b, c", 0),
+        ("a=0\na='$b \"c\"'", "a=$b \"c\"", 0),
+        (r#"a="\$b \"c\" \d # e""#, r#"a=$b "c" \d # e"#, 0),
+        ("a=b,\\\nc", "a=b,c", 0),
+        ("a=\"b\nc\"", "a=b\nc", 0),
+        ("a=\nPCMK_debug=yes\nVALGRIND_OPTS=\"$VALGRIND_OPTS -v\"", "a=", 0),
+        ("export\ta=\"b\"", "a=b", 1),
+        ("a=b  # the proxy's name", "a=b", 1),
+        (". /etc/proxy\nOCF_ROOT=/opt\na=b", "a=b", 2),
+    ] {
+        let windows: String = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in
+            [text.as_bytes(), windows.as_bytes(), &utf16, &[b"# Gr\xfc\xdfe\n", text.as_bytes()].concat()]
+        {
+            let cib: Cib = import_on("n1", &[("etc/sysconfig/pacemaker", bytes)], "");
+            assert_eq!(variables(&cib), [expected]);
+            assert_eq!((cib.notes.len(), cib.open.len()), (note_count, 0), "{text}: {:?}", notes(&cib));
+        }
+    }
+}
+
+#[test]
+fn an_uncertain_value_is_left_to_fill_in() {
+    for line in [
+        "PATH=$PATH:/s3cr",
+        "a=\"${b}s3cr\"",
+        "a=`s3cr`",
+        "PCMK_x='\na=s3cr",
+        "a=s3cr; export a",
+        "export a=s3cr b=c",
+    ] {
+        let cib: Cib = import_on("n1", &[("etc/default/pacemaker", format!("\n{line}"))], "");
+        let text: String = cib.imported().cluster.expect("a text");
+        assert!(text.contains("FILL IN /etc/default/pacemaker:2") && !text.contains("s3cr"), "{text}");
+    }
+}
+
+#[test]
+fn the_variables_of_the_unit_count_only_on_a_node() {
+    let files = [
+        ("etc/default/pacemaker", "a=1\nb=1"),
+        (
+            "etc/systemd/system/pacemaker.service.d/proxy.conf",
+            "[Service]\nEnvironment=a=2 \\\n \"c=2 %%\"\nEnvironmentFile=-/etc/proxy",
+        ),
+        ("etc/proxy", "b=3"),
+        COROSYNC,
+    ];
+    assert_eq!(variables(&import_on("N2.example.org", &files[..3], "")), ["a=1", "b=3", "c=2 %"]);
+    assert_eq!(variables(&import_on("other", &files, "")).len(), 3);
+    assert!(variables(&import_on("other", &files[..3], "")).is_empty());
+}
