@@ -3,6 +3,7 @@
 use ringbeat_core::policy::desired::{Kind, Resource, Value};
 
 use super::Converter;
+use super::drbd::{self, DrbdConf};
 use super::xml::Element;
 
 const KEEP_PACEMAKER: &str =
@@ -16,6 +17,24 @@ impl<'a> Converter<'a> {
         for ban in locations.filter(|it| it.id().starts_with("drbd-fence-by-handler")) {
             let message = format!("{} is from crm-fence-peer, and will never be lifted", ban.id());
             self.leave_open(ban, message, "save the CIB again when DRBD's disks are up to date");
+        }
+    }
+
+    fn check_drbd_handlers(&mut self, element: Element<'a>, path: &str, resource: &str) {
+        let help: &str = "once Pacemaker has stopped, replace crm-fence-peer and the like with ringbeat-drbd";
+        let path: &str = if path.is_empty() { drbd::CONF_PATH } else { path };
+        let Some(node) = self.local_node else {
+            return element.note(format!("DRBD's handlers are checked only by an import on a node; {help}"));
+        };
+        match self.drbd_confs.entry(path.to_owned()).or_insert_with(|| DrbdConf::read(&node.files, path)) {
+            Err(error) => element.lost(format!("DRBD's handlers were not checked: {error}; {}", error.help)),
+            Ok(conf) => {
+                if let Some(at) = conf.pacemaker_handler(resource) {
+                    element.lost(format!("DRBD's handler at {at} needs Pacemaker: {help}"));
+                } else if !conf.has_resource(resource) {
+                    element.note(format!("DRBD's handlers were not checked, because {path} on this node has no resource `{resource}`; {help}"));
+                }
+            }
         }
     }
 
@@ -42,10 +61,8 @@ impl<'a> Converter<'a> {
             "ClusterMon" | "crm_mon" => {
                 ("it watches Pacemaker", "use [[alert]] or `ringbeat events` instead")
             }
-            "drbd" if resource.agent.as_deref() == Some("linbit:drbd") => {
-                return element.lost(
-                    "DRBD's handler crm-fence-peer needs Pacemaker: once Pacemaker has stopped, replace it with ringbeat-drbd in DRBD's configuration",
-                );
+            "drbd" if is_ocf => {
+                return self.check_drbd_handlers(element, parameter("drbdconf"), parameter("drbd_resource"));
             }
             _ => return,
         };

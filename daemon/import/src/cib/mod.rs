@@ -6,6 +6,7 @@
 mod alerts;
 mod constraints;
 mod dependencies;
+mod drbd;
 mod environment;
 mod fencing;
 mod history;
@@ -29,6 +30,7 @@ use ringbeat_core::policy::desired::{
     Desired, FenceDevice, Meta, Moment, NAME_BYTES_MAX, NoQuorumPolicy, Value,
 };
 
+use self::drbd::DrbdConf;
 use self::environment::PacemakerEnvironment;
 pub use self::machine::LocalMachine;
 use self::pairs::Pairs;
@@ -255,6 +257,8 @@ struct Converter<'a> {
     scope: RuleScope<'a>,
     /// This machine, if it is one of the nodes.
     local_node: Option<&'a LocalMachine>,
+    /// By the path of the main file.
+    drbd_confs: BTreeMap<String, Result<DrbdConf, ImportError>>,
     desired: Desired,
     open: Vec<ImportError>,
     resource_defaults: Vec<Element<'a>>,
@@ -290,6 +294,7 @@ impl<'a> Converter<'a> {
             resource_defaults,
             scope,
             local_node: None,
+            drbd_confs: BTreeMap::new(),
             desired: Desired::default(),
             open: Vec::new(),
             node_numbers: BTreeMap::new(),

@@ -7,6 +7,7 @@ use ringbeat_import::HostFiles;
 use ringbeat_import::cib::{Cib, CibOptions, LocalMachine};
 
 use super::{NOW, notes};
+use crate::glue::instance_attributes;
 
 pub(super) const COROSYNC: (&str, &str) = (
     "etc/corosync/corosync.conf",
@@ -90,4 +91,50 @@ fn the_variables_of_the_unit_count_only_on_a_node() {
     assert_eq!(variables(&import_on("N2.example.org", &files[..3], "")), ["a=1", "b=3", "c=2 %"]);
     assert_eq!(variables(&import_on("other", &files, "")).len(), 3);
     assert!(variables(&import_on("other", &files[..3], "")).is_empty());
+}
+
+fn ocf(provider: &str, agent: &str, parameters: &str) -> String {
+    format!(
+        "<primitive id='r' class='ocf' provider='{provider}' type='{agent}'>{}</primitive>",
+        instance_attributes(parameters)
+    )
+}
+
+#[test]
+fn drbd_is_marked_only_if_its_handler_needs_pacemaker() {
+    let handler: &str = "fence-peer \"/usr/lib/drbd/crm-fence-peer.9.sh\";";
+    let resource: String = ocf("linbit", "drbd", "drbd_resource=r0");
+    for (common, own, place) in [
+        (&*format!("# {handler}"), "", None),
+        (handler, "", Some("/etc/drbd.d/common.conf:2")),
+        ("", handler, Some("/etc/drbd.d/all.res:1")),
+        (handler, "fence-peer \"ringbeat-drbd fence-peer disks\";", None),
+        ("", "fence-peer /opt/wrapper;", Some("/etc/drbd.d/all.res:1")),
+    ] {
+        let files = [
+            (
+                "etc/drbd.conf",
+                "include \"drbd.d/common.conf\";\ninclude \"/etc/drbd.d/*.res\"; include drbd.conf;"
+                    .to_owned(),
+            ),
+            (
+                "etc/drbd.d/common.conf",
+                format!("common {{ handlers{{\r\n{common}\r\n}} }} skip {{ handlers {{ {handler} }} }}"),
+            ),
+            (
+                "etc/drbd.d/all.res",
+                format!(
+                    "resource \"r0\" {{ protocol C; handlers {{ {own} }} }}\nresource r1 {{ handlers {{ {handler} }} }}"
+                ),
+            ),
+            ("etc/drbd.d/all.res.old", format!("resource r0 {{ handlers {{ {handler} }} }}")),
+            ("opt/wrapper", "#!/bin/sh\nexec /usr/lib/drbd/crm-fence-peer.sh".to_owned()),
+        ];
+        let cib: Cib = import_on("n1", &files, &resource);
+        assert_eq!((cib.open.len(), cib.notes.len()), (usize::from(place.is_some()), 0), "{common} {own}");
+        assert!(place.is_none_or(|place| cib.open[0].message.contains(place)), "{:?}", cib.open);
+        for unchecked in [import_on("laptop", &files, &resource), import_on("n1", &files[1..], &resource)] {
+            assert!(unchecked.open.is_empty() && notes(&unchecked)[0].contains("crm-fence-peer"));
+        }
+    }
 }
