@@ -395,6 +395,9 @@ fn a_resource_that_needs_pacemaker_is_left_to_fill_in() {
     for (agent, parameters, open) in [
         ("ocf:pacemaker:controld", "", 1),
         ("ocf:ocfs2:o2cb", "", 1),
+        ("ocf:heartbeat:azure-events-az", "", 1),
+        ("ocf:suse:SAPHana", "", 1),
+        ("ocf:heartbeat:storage-mon", "", 1),
         ("ocf:heartbeat:lvmlockd", "", 1),
         ("ocf:pacemaker:ClusterMon", "", 1),
         ("systemd::dlm.service", "", 1),

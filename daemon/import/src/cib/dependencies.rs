@@ -20,6 +20,24 @@ impl<'a> Converter<'a> {
         }
     }
 
+    fn check_agent_tools(&mut self, element: Element<'a>, resource: &Resource) {
+        let agent: String = resource.agent.as_deref().unwrap_or_default().replace(':', "/");
+        let help: &str = "keep Pacemaker and replace only Corosync, unless the agent works without that call";
+        if let Some(call) = self.missing_tool(&format!("/usr/lib/ocf/resource.d/{agent}"), true) {
+            self.leave_open(
+                element,
+                format!("{} needs Pacemaker or Corosync, because {call}", resource.name),
+                help,
+            );
+        } else if self.local_node.is_none() && agent.ends_with("/storage-mon") {
+            self.leave_open(
+                element,
+                format!("{} may call Pacemaker's own /usr/sbin/attrd_updater", resource.name),
+                help,
+            );
+        }
+    }
+
     fn check_drbd_handlers(&mut self, element: Element<'a>, path: &str, resource: &str) {
         let help: &str = "once Pacemaker has stopped, replace crm-fence-peer and the like with ringbeat-drbd";
         let path: &str = if path.is_empty() { drbd::CONF_PATH } else { path };
@@ -64,6 +82,13 @@ impl<'a> Converter<'a> {
             "drbd" if is_ocf => {
                 return self.check_drbd_handlers(element, parameter("drbdconf"), parameter("drbd_resource"));
             }
+            "azure-events" | "azure-events-az" => {
+                ("it asks Pacemaker's scheduler for pending actions", KEEP_PACEMAKER)
+            }
+            "SAPHana" | "SAPHanaController" => {
+                ("HANA's hook reports a stale replica through Pacemaker's own crm_attribute", KEEP_PACEMAKER)
+            }
+            _ if is_ocf => return self.check_agent_tools(element, resource),
             _ => return,
         };
         self.leave_open(element, format!("{} will not work, because {reason}", resource.name), help);

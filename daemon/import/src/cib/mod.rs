@@ -3,6 +3,7 @@
 //! `xml` records what was read, so that everything else ends in a note. One module converts each section. Where
 //! Pacemaker's versions differ, the meaning is that of 3.0, and the older spellings are accepted too.
 
+mod agent_tools;
 mod alerts;
 mod constraints;
 mod dependencies;
@@ -257,6 +258,8 @@ struct Converter<'a> {
     scope: RuleScope<'a>,
     /// This machine, if it is one of the nodes.
     local_node: Option<&'a LocalMachine>,
+    /// The results of `missing_tool`, by path.
+    missing_tools: BTreeMap<String, Option<String>>,
     /// By the path of the main file.
     drbd_confs: BTreeMap<String, Result<DrbdConf, ImportError>>,
     desired: Desired,
@@ -294,6 +297,7 @@ impl<'a> Converter<'a> {
             resource_defaults,
             scope,
             local_node: None,
+            missing_tools: BTreeMap::new(),
             drbd_confs: BTreeMap::new(),
             desired: Desired::default(),
             open: Vec::new(),

@@ -138,3 +138,16 @@ fn drbd_is_marked_only_if_its_handler_needs_pacemaker() {
         }
     }
 }
+
+#[test]
+fn an_agent_that_calls_a_missing_tool_is_marked() {
+    for (line, open) in [
+        ("x=$(crm_simulate -L)", 1),
+        ("/usr/sbin/crm_attribute -G", 1),
+        ("${HA_SBIN_DIR}/crm_attribute -G", 0),
+        (" # crm_simulate", 0),
+    ] {
+        let files = [("usr/lib/ocf/resource.d/site/own", format!("#!/bin/sh\n{line}"))];
+        assert_eq!(import_on("n1", &files, &ocf("site", "own", "")).open.len(), open, "{line}");
+    }
+}
