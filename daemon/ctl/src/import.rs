@@ -137,11 +137,7 @@ fn convert_pacemaker(files: &[InputFile], options: &CibOptions) -> Result<Import
                 let parsed = CorosyncConf::parse(&file.text, &file.name, file.directory.as_deref())?;
                 ("node", conf.replace(parsed).is_some())
             }
-            Format::Cib => {
-                let mut parsed = Cib::parse(&file.text, &file.name, options)?;
-                parsed.keep_lone_node_serving();
-                ("cluster", cib.replace(parsed).is_some())
-            }
+            Format::Cib => ("cluster", cib.replace(file).is_some()),
             Format::Keepalived | Format::HaCf | Format::Haresources => {
                 let message = "this file cannot be imported together with those of another engine";
                 return Err(refuse(&file.name, "import.conflict", message, "import each cluster by itself"));
@@ -156,6 +152,11 @@ fn convert_pacemaker(files: &[InputFile], options: &CibOptions) -> Result<Import
                 "name the files of one cluster, each once",
             ));
         }
+    }
+    let options = CibOptions { corosync: conf.as_ref().map(CorosyncConf::names), ..options.clone() };
+    let mut cib: Option<Cib> = cib.map(|file| Cib::parse(&file.text, &file.name, &options)).transpose()?;
+    if let Some(cib) = &mut cib {
+        cib.keep_lone_node_serving();
     }
     let mut all = Imported::default();
     if let Some(conf) = conf {

@@ -1,5 +1,6 @@
 //! A CIB becomes a valid cluster configuration and a status, or is refused with its line.
 
+mod fencing;
 mod node_files;
 mod plans;
 

@@ -117,15 +117,27 @@ impl<'a> Converter<'a> {
                 "it has no host list, and Ringbeat does not ask the agent for one: set `nodes` unless it can fence every node",
             );
         }
+        self.check_fence_agent(*element, &device);
         let devices = match parameters.text("pcmk_delay_base").filter(|delays| delays.contains(':')) {
-            Some(delays) => self.split_by_delay(*element, &device, delays),
+            Some(delays) => self.split_by_node(*element, &device, delays),
             None => vec![FenceDevice {
                 delay_ms: parameters.get("pcmk_delay_base", duration_ms).unwrap_or(0),
                 ..device
             }],
         };
+        let devices: Vec<FenceDevice> =
+            devices.into_iter().flat_map(|device| self.add_scsi_keys(*element, device)).collect();
         self.devices.insert(element.id(), devices.clone());
         self.desired.fence_devices.extend(devices);
+    }
+
+    /// Marks a device FILL IN. While fencing is disabled no failover depends on it, so a note is enough.
+    pub(super) fn open_fencing(&mut self, element: Element<'a>, cause: &str, help: &str) {
+        if self.desired.cluster.stonith_enabled {
+            self.leave_open(element, format!("{}: {cause}", element.id()), help);
+        } else {
+            element.note(format!("{cause}; before you enable fencing, {help}"));
+        }
     }
 
     fn convert_plugin(
@@ -206,8 +218,8 @@ impl<'a> Converter<'a> {
         (listed.is_empty() || !nodes.is_empty()).then_some((nodes, plugs))
     }
 
-    /// A device has one delay, so a delay for each node takes a device for each node.
-    fn split_by_delay(
+    /// A device for each node. Its entry in `delays` replaces the device's delay.
+    pub(super) fn split_by_node(
         &mut self,
         element: Element<'a>,
         device: &FenceDevice,
@@ -227,7 +239,7 @@ impl<'a> Converter<'a> {
                     .into_iter()
                     .map(|(a, b)| (a.clone(), b.clone()))
                     .collect(),
-                delay_ms: delay.and_then(|(_, delay)| duration_ms(delay)).unwrap_or(0),
+                delay_ms: delay.and_then(|(_, delay)| duration_ms(delay)).unwrap_or(device.delay_ms),
                 nodes: vec![node],
                 ..device.clone()
             }

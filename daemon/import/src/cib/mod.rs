@@ -9,6 +9,7 @@ mod constraints;
 mod dependencies;
 mod drbd;
 mod environment;
+mod fence_agents;
 mod fencing;
 mod history;
 mod machine;
@@ -39,6 +40,7 @@ use self::rules::RuleScope;
 pub use self::xml::{DEPTH_MAX, XML_NODES_MAX};
 use self::xml::{Element, Tree};
 use crate::cluster_text::cluster_text;
+use crate::corosync::CorosyncNames;
 use crate::error::{ImportError, Location};
 use crate::host_files::HostFiles;
 use crate::imported::{Imported, Note};
@@ -67,6 +69,8 @@ pub struct CibOptions {
     pub is_trial: bool,
     /// The machine that runs the import.
     pub machine: Option<LocalMachine>,
+    /// Of a corosync.conf that is imported too. The default is the node's own.
+    pub corosync: Option<CorosyncNames>,
 }
 
 impl CibOptions {
@@ -87,6 +91,7 @@ impl CibOptions {
             models_pacemaker: false,
             sbd_settings: None,
             machine: None,
+            corosync: None,
             is_trial: false,
         }
     }
