@@ -48,22 +48,19 @@ impl<'a> Converter<'a> {
             let message = format!("`{agent}` is a plugin of cluster-glue, which Ringbeat cannot run");
             self.leave_open(*element, message, glue::advice(agent));
         }
-        parameters.get("pcmk_host_argument", |name| ["port", "plug"].contains(&name).then_some(()));
         let reason = "delays are not random: set delay_ms on the device of one node";
         // Only a pair can fence each other at once.
-        if self.desired.nodes.len() == 2
+        let has_race: bool = self.desired.nodes.len() == 2 && self.desired.cluster.stonith_enabled;
+        if has_race
             && let Some(pair) = parameters.pair("pcmk_delay_max")
+            && pair.value().and_then(duration_ms) != Some(0)
         {
             pair.lost(reason);
             pair.finish();
         } else {
             parameters.skip("pcmk_delay_max", reason);
         }
-        parameters.skip("action", "stonith_action in [cluster] sets the action");
-        for name in parameters.names().filter(|name| name.starts_with("pcmk_") && name.ends_with("_timeout"))
-        {
-            parameters.skip(name, "stonith_timeout_ms in [cluster] applies to all devices");
-        }
+        self.convert_fence_timeouts(primitive);
         let provides = meta.text("provides").or(parameters.text("provides"));
         let mut for_agent =
             converted.map_or_else(|| self.parameters(primitive, is_for_agent), |it| it.parameters);
@@ -77,7 +74,7 @@ impl<'a> Converter<'a> {
             }
             glue::extend_sbd_timeout(&mut for_agent, self.desired.cluster.stonith_timeout_ms);
             if !self.scope.options.is_trial {
-                self.leave_open(*element, "sbd stops together with Corosync".to_owned(), glue::SBD_HELP);
+                self.open_fencing(*element, "sbd stops together with Corosync", glue::SBD_HELP);
             }
         }
         // `dynamic` asks for the target's name, which the agent gets anyway.
@@ -118,6 +115,7 @@ impl<'a> Converter<'a> {
             );
         }
         self.check_fence_agent(*element, &device);
+        self.read_fence_actions(primitive, &device);
         let devices = match parameters.text("pcmk_delay_base").filter(|delays| delays.contains(':')) {
             Some(delays) => self.split_by_node(*element, &device, delays),
             None => vec![FenceDevice {

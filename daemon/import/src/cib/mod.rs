@@ -10,6 +10,7 @@ mod dependencies;
 mod drbd;
 mod environment;
 mod fence_agents;
+mod fence_options;
 mod fencing;
 mod history;
 mod machine;
@@ -34,6 +35,7 @@ use ringbeat_core::policy::desired::{
 
 use self::drbd::DrbdConf;
 use self::environment::PacemakerEnvironment;
+use self::fence_options::DeviceEffect;
 pub use self::machine::LocalMachine;
 use self::pairs::Pairs;
 use self::rules::RuleScope;
@@ -290,6 +292,7 @@ struct Converter<'a> {
     /// Tags and templates, with the resources that they stand for.
     aliases: BTreeMap<&'a str, (Element<'a>, Vec<String>)>,
     devices: BTreeMap<&'a str, Vec<FenceDevice>>,
+    device_effects: Vec<DeviceEffect<'a>>,
 }
 
 impl<'a> Converter<'a> {
@@ -316,6 +319,7 @@ impl<'a> Converter<'a> {
             derived: BTreeMap::new(),
             aliases: BTreeMap::new(),
             devices: BTreeMap::new(),
+            device_effects: Vec::new(),
         }
     }
 
@@ -347,6 +351,7 @@ impl<'a> Converter<'a> {
         self.convert_nodes(configuration, properties.text("cluster-name"));
         self.local_node = options.machine.as_ref().filter(|machine| machine.is_among(&self.desired.nodes));
         self.convert_resources(configuration);
+        self.choose_fence_action();
         self.convert_constraints(configuration);
         self.check_drbd_bans(configuration);
         self.convert_containers();

@@ -1,5 +1,6 @@
 //! Fence devices work after the import as they did under Pacemaker, or are marked.
 
+use ringbeat_core::policy::desired::FenceAction::{Off, Reboot};
 use ringbeat_import::cib::Cib;
 
 use super::node_files::{COROSYNC, import_on};
@@ -69,5 +70,42 @@ fn a_trial_warns_of_fewer_than_three_sbd_disks() {
     ] {
         let cib: Cib = import_on("n1", &[COROSYNC], &devices(&[(agent, disks)]));
         assert_eq!(notes(&cib).concat().contains("fewer than three disks"), warns, "{disks}");
+    }
+}
+
+#[test]
+fn a_node_that_stayed_off_still_does() {
+    let (off, plain) = (("fence_apc", "pcmk_reboot_action=off"), ("fence_wti", ""));
+    for (property, list, expected) in [
+        ("reboot", &[off][..], (Off, 0)),
+        ("reboot", &[("fence_apc", "action=off"), ("fence_kdump", "")], (Off, 0)),
+        ("reboot", &[("fence_apc", "action=off|pcmk_reboot_action=reboot")], (Reboot, 0)),
+        ("reboot", &[("fence_mpath", "pcmk_reboot_action=off"), plain], (Reboot, 0)),
+        ("reboot", &[off, plain], (Reboot, 1)),
+        ("off", &[off, plain], (Off, 0)),
+        ("off", &[("fence_apc", "pcmk_off_action=reboot")], (Off, 1)),
+        ("reboot", &[("fence_apc", "pcmk_reboot_action=diag")], (Reboot, 1)),
+        ("reboot", &[("fence_apc", "pcmk_host_argument=uuid")], (Reboot, 1)),
+    ] {
+        let cib: Cib = with_property("stonith-action", property, list);
+        assert_eq!((cib.desired.cluster.stonith_action, cib.open.len()), expected, "{property} {list:?}");
+    }
+}
+
+#[test]
+fn a_slow_device_keeps_its_timeout() {
+    let list = [
+        ("fence_apc", "pcmk_reboot_timeout=900|pcmk_monitor_timeout=1h"),
+        ("fence_wti", "pcmk_off_timeout=200"),
+    ];
+    assert_eq!(with_property("stonith-timeout", "90", &list).desired.cluster.stonith_timeout_ms, 900_000);
+}
+
+#[test]
+fn a_random_delay_is_marked_only_if_it_has_an_effect() {
+    for (is_enabled, delay, open) in
+        [("true", "pcmk_delay_max=5", 1), ("true", "pcmk_delay_max=0s", 0), ("false", "pcmk_delay_max=5", 0)]
+    {
+        assert_eq!(with_property("stonith-enabled", is_enabled, &[("fence_apc", delay)]).open.len(), open);
     }
 }
