@@ -3,5 +3,6 @@
 mod command;
 mod desired;
 mod import;
+mod import_validity;
 mod limits;
 mod setup;

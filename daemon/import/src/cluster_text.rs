@@ -1,9 +1,11 @@
 //! Writes a cluster configuration as a person would: one table for each entry, with inline values.
 
+use ringbeat_config::FileKind;
+use ringbeat_core::limits::STATE_VALUE_MAX;
 use ringbeat_core::policy::desired::Desired;
 use toml_edit::{DocumentMut, Item, Table, Value};
 
-use crate::error::ImportError;
+use crate::error::{ImportError, Location};
 use crate::imported::Note;
 use crate::toml_writer::TomlWriter;
 
@@ -36,7 +38,24 @@ pub fn cluster_text(desired: &Desired, title: &str, notes: &[Note], open: &[Impo
             Item::None | Item::Value(_) => {}
         }
     }
+    // A node configuration has `[cluster]` and `[[node]]` too, so `config check` could take a short text for one.
+    if desired.resources.is_empty() && FileKind::of(&text) != Some(FileKind::Cluster) {
+        text += "\n[defaults]\n";
+    }
     text
+}
+
+/// The mark for a text that no cluster can store.
+pub(crate) fn excess_length(text: &str, at: &Location) -> Option<ImportError> {
+    (text.len() > STATE_VALUE_MAX).then(|| {
+        let message: String =
+            format!("the cluster configuration exceeds the limit of {STATE_VALUE_MAX} bytes");
+        at.error(
+            "import.too_large",
+            message,
+            "delete its comments, or move repeated settings into a [[template]]",
+        )
+    })
 }
 
 /// `toml::Table` would sort the keys, and `name` belongs first.

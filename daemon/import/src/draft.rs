@@ -8,7 +8,7 @@ use ringbeat_core::policy::desired::{
 };
 use ringbeat_core::policy::score::Score;
 
-use crate::cluster_text::cluster_text;
+use crate::cluster_text::{cluster_text, excess_length};
 use crate::error::{ImportError, Location};
 use crate::facts::{ClusterFacts, NamedNode};
 use crate::imported::{Imported, Note};
@@ -158,12 +158,13 @@ impl Draft {
             self.findings.open(at, format!("the node configuration is invalid: {error}"), help);
         }
         let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
-        for fault in self.desired.check(&names) {
+        for fault in [self.desired.check(&names), self.desired.shared_outlets(&names)].concat() {
             self.findings.open(at, format!("{}: {}", fault.place, fault.what), fault.hint);
         }
-        let Findings { mut notes, mut unneeded, open, .. } = self.findings;
+        let Findings { mut notes, mut unneeded, mut open, .. } = self.findings;
         notes.sort_by(|a, b| a.at.cmp(&b.at));
         unneeded.sort_by(|a, b| a.at.cmp(&b.at));
+        open.extend(excess_length(&cluster_text(&self.desired, &title, &notes, &open), at));
         let mut node = TomlWriter::default();
         node.comment(&format!("{title} Install it on every node as /etc/ringbeat/ringbeat.toml."));
         open.iter().for_each(|error| node.comment(&format!("FILL IN {error}; {}", error.help)));

@@ -435,3 +435,19 @@ fn a_pair_that_ignores_quorum_still_serves_alone_or_is_listed() {
         assert_eq!((cib.desired.cluster.availability_first, cib.notes.len()), expected, "{policy} {fencing}");
     }
 }
+
+#[test]
+fn a_result_beyond_a_total_limit_is_marked() {
+    let long: String = crate::glue::instance_attributes(&format!("x={}", "x".repeat(60_000)));
+    for (instances, inside, cause) in [(1024, "", "clone instances in all"), (1, &long, "1048576 bytes")] {
+        let meta: String =
+            format!("<meta_attributes><nvpair name='clone-max' value='{instances}'/></meta_attributes>");
+        let clones: String = (0..18)
+            .map(|id| {
+                format!("<clone id='c{id}'>{meta}<primitive id='r{id}' {DUMMY}>{inside}</primitive></clone>")
+            })
+            .collect();
+        let open = cib(&format!("<resources>{clones}</resources>"), "").expect("a CIB").imported().open;
+        assert!(matches!(&open[..], [only] if only.message.contains(cause)), "{open:?}");
+    }
+}

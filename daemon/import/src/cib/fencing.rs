@@ -106,6 +106,7 @@ impl<'a> Converter<'a> {
             let message =
                 format!("{} switches one machine, and would report any other as fenced", element.id());
             self.leave_open(*element, message, "set `nodes` to that machine");
+            self.one_machine_devices.insert(device.name.clone());
         } else if device.nodes.is_empty()
             && agent != glue::SBD_AGENT
             && parameters.text("pcmk_host_check") != Some("none")

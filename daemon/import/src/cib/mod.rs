@@ -30,7 +30,7 @@ use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{
-    Desired, FenceDevice, Meta, Moment, NAME_BYTES_MAX, NoQuorumPolicy, Value,
+    Desired, Fault, FenceDevice, Meta, Moment, NAME_BYTES_MAX, NoQuorumPolicy, Value,
 };
 
 use self::drbd::DrbdConf;
@@ -41,7 +41,7 @@ use self::pairs::Pairs;
 use self::rules::RuleScope;
 pub use self::xml::{DEPTH_MAX, XML_NODES_MAX};
 use self::xml::{Element, Tree};
-use crate::cluster_text::cluster_text;
+use crate::cluster_text::{cluster_text, excess_length};
 use crate::corosync::CorosyncNames;
 use crate::error::{ImportError, Location};
 use crate::host_files::HostFiles;
@@ -145,6 +145,7 @@ impl Cib {
         configuration.note_unread();
         let mut notes = tree.notes()?;
         converter.open.extend(tree.losses());
+        converter.open.extend(converter.shared_outlets(&file));
         let faults = converter.faults(&file);
         if let Some(node) = converter.local_node {
             let environment = PacemakerEnvironment::read(&node.files, &file);
@@ -190,10 +191,19 @@ impl Cib {
 
     /// The cluster configuration as text, with each `description` as a comment.
     pub fn imported(&self) -> Imported {
-        let open: Vec<ImportError> = self.open.iter().chain(&self.faults).cloned().collect();
+        let mut open: Vec<ImportError> = self.open.iter().chain(&self.faults).cloned().collect();
+        let mut text: String = self.text(&open);
+        if let Some(error) = excess_length(&text, &self.file) {
+            open.push(error);
+            text = self.text(&open);
+        }
+        Imported { node: None, cluster: Some(text), notes: self.notes.clone(), open }
+    }
+
+    fn text(&self, open: &[ImportError]) -> String {
         let title = format!("Cluster configuration, converted from {} by `ringbeat import`.", self.file);
         let (mut text, mut table) = (String::new(), "");
-        let plain = cluster_text(&self.desired, &title, &self.notes, &open);
+        let plain = cluster_text(&self.desired, &title, &self.notes, open);
         for line in plain.lines() {
             text.extend([line, "\n"]);
             if let Some(name) = line.strip_prefix("name = ") {
@@ -209,7 +219,7 @@ impl Cib {
         if !text.contains("\n[cluster]\n") {
             text += "\n[cluster]\n";
         }
-        Imported { node: None, cluster: Some(text), notes: self.notes.clone(), open }
+        text
     }
 }
 
@@ -293,6 +303,8 @@ struct Converter<'a> {
     aliases: BTreeMap<&'a str, (Element<'a>, Vec<String>)>,
     devices: BTreeMap<&'a str, Vec<FenceDevice>>,
     device_effects: Vec<DeviceEffect<'a>>,
+    /// The devices that are marked because they switch one machine for several nodes.
+    one_machine_devices: BTreeSet<String>,
 }
 
 impl<'a> Converter<'a> {
@@ -320,6 +332,7 @@ impl<'a> Converter<'a> {
             aliases: BTreeMap::new(),
             devices: BTreeMap::new(),
             device_effects: Vec::new(),
+            one_machine_devices: BTreeSet::new(),
         }
     }
 
@@ -430,12 +443,31 @@ impl<'a> Converter<'a> {
     /// What `config apply` would refuse, at the line that it came from.
     fn faults(&self, file: &Location) -> Vec<ImportError> {
         let nodes: Vec<&str> = self.desired.nodes.iter().map(|node| node.name.as_str()).collect();
+        self.at_sources(
+            self.desired.check(&nodes).into_iter().chain(self.desired.excess_instances(nodes.len())),
+            file,
+        )
+    }
+
+    /// `config check` refuses these too, but they do not prevent a simulation.
+    fn shared_outlets(&self, file: &Location) -> Vec<ImportError> {
+        let nodes: Vec<&str> = self.desired.nodes.iter().map(|node| node.name.as_str()).collect();
+        let is_marked = |fault: &Fault| {
+            fault.place.split('`').nth(1).is_some_and(|name| self.one_machine_devices.contains(name))
+        };
+        self.at_sources(
+            self.desired.shared_outlets(&nodes).into_iter().filter(|fault| !is_marked(fault)),
+            file,
+        )
+    }
+
+    fn at_sources(&self, faults: impl Iterator<Item = Fault>, file: &Location) -> Vec<ImportError> {
         let places: BTreeMap<String, &Element<'a>> = self
             .sources
             .iter()
             .map(|((table, name), element)| (format!("{table} {name}"), element))
             .collect();
-        let faults = self.desired.check(&nodes).into_iter().map(|fault| {
+        let faults = faults.map(|fault| {
             let place = fault.place.split(',').next().unwrap_or_default().replace('`', "");
             let at = places.get(&place).map_or_else(|| file.clone(), |element| element.at());
             at.invalid(format!("{}: {}", fault.place, fault.what), fault.hint)

@@ -109,3 +109,15 @@ fn a_random_delay_is_marked_only_if_it_has_an_effect() {
         assert_eq!(with_property("stonith-enabled", is_enabled, &[("fence_apc", delay)]).open.len(), open);
     }
 }
+
+#[test]
+fn two_devices_with_one_address_are_marked() {
+    for (second, open) in [("ip=a|pcmk_host_list=n2", 1), ("ip=b|pcmk_host_list=n2", 0)] {
+        let cib: Cib = with_property(
+            "stonith-enabled",
+            "true",
+            &[("fence_ipmilan", "ip=a|pcmk_host_list=n1"), ("fence_ipmilan", second)],
+        );
+        assert_eq!((cib.open.len(), cib.faults.len()), (open, 0));
+    }
+}
