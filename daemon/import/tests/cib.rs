@@ -358,6 +358,7 @@ fn settings_that_are_unsafe_without_pacemaker_are_left_to_fill_in() {
             r#"<crm_config><cluster_property_set><nvpair name="{name}" value="{value}"/></cluster_property_set></crm_config>"#
         )
     };
+    let delay: &str = "<meta_attributes><nvpair name='start-delay' value='5'/></meta_attributes>";
     let by_node = r##"<instance_attributes><rule id="x"><expression attribute="#uname" operation="eq" value="n1"/></rule>
                       <nvpair name="device" value="/dev/sdb"/></instance_attributes>"##;
     for (configuration, open) in [
@@ -366,6 +367,8 @@ fn settings_that_are_unsafe_without_pacemaker_are_left_to_fill_in() {
         (property("stonith-watchdog-timeout", "10s"), 1),
         (property("stonith-watchdog-timeout", "0"), 0),
         (r#"<constraints><rsc_location id="drbd-fence-by-handler-r0"/></constraints>"#.to_owned(), 1),
+        (property("stonith-watchdog-timeout", "10s") + &property("stonith-enabled", "false"), 0),
+        (format!("<resources><primitive id='r' {DUMMY}/></resources><op_defaults>{delay}</op_defaults>"), 1),
         (property("db_REPL_INFO", "n1"), 1),
         (format!(r#"<resources><primitive id="r" {DUMMY}>{by_node}</primitive></resources>"#), 1),
     ] {

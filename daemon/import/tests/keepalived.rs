@@ -362,3 +362,11 @@ fn an_idle_service_of_the_user_is_no_election() {
         .push(NotifyScript { resource: "idle".to_owned(), ..NotifyScript::default() });
     assert!(keepalived::is_election(&edited_import, "idle"));
 }
+
+#[test]
+fn static_routes_are_marked_only_if_there_are_any() {
+    for (line, open) in [("# none", 0), ("198.51.100.0/24 via 192.0.2.254", 1)] {
+        let text: String = format!("static_routes {{\n{line}\n}}\n{}", instance(""));
+        assert_eq!(import_with(&[text], &facts()).expect("an import").open.len(), open);
+    }
+}

@@ -106,6 +106,11 @@ impl<'a> Converter<'a> {
         {
             element.lost("start-delay has no equivalent: the operation runs without a delay");
         }
+        if let Some(pair) =
+            meta.pair("start-delay").filter(|pair| pair.value().and_then(duration_ms) != Some(0))
+        {
+            pair.lost("it has no equivalent: the operation runs without a delay");
+        }
         let own_timeout_ms = element.and_then(|element| element.parsed("timeout", timeout_ms));
         let default_ms = self.desired.cluster.operation_timeout_ms;
         let role = element.and_then(|element| element.parsed("role", role)).or(meta.get("role", role));

@@ -94,9 +94,9 @@ impl<'a> Converter<'a> {
         {
             let help =
                 "set `watchdog` in each ringbeat.toml, and stonith_watchdog_timeout_ms to a positive time";
-            self.leave_open(
+            self.open_fencing(
                 pair,
-                "watchdog fencing relies on sbd, which stops together with Corosync".to_owned(),
+                "watchdog fencing relies on sbd, which stops together with Corosync",
                 help,
             );
         }

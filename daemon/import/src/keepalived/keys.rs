@@ -118,6 +118,9 @@ pub(super) fn unconverted(
                 *help,
             ));
         }
+        Some((_, Fate::Lost, _)) if keyword.starts_with("static_") && statement.block.is_empty() => {
+            findings.unneeded(at, &key, "the block is empty")
+        }
         Some((_, Fate::Lost, why)) => findings.lost(at, &key, *why),
         Some((_, Fate::Noted, why)) => findings.note(at, &key, *why),
         Some((_, Fate::Unneeded, why)) => findings.unneeded(at, &key, *why),
