@@ -173,7 +173,8 @@ fn from_a_cib() {
                 random.u8(5..8)
             );
         }
-        let bare: &str = r#"<cib><configuration><nodes><node id="1" uname="ash"/><node id="2" uname="birch"/></nodes><resources></resources></configuration>"#;
+        let bare: &str = r#"<cib><configuration><nodes><node id="1" uname="ash"/><node id="2" uname="birch"/></nodes>
+                            <resources></resources></configuration>"#;
         let (whole, _) = CIB.split_once("<status").expect("a status");
         let text: String = pick(random, &[bare, whole, whole])
             .replace(r#" start-delay="5s""#, "")

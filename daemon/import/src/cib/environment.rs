@@ -100,7 +100,12 @@ impl PacemakerEnvironment {
             self.note(at, &name, "not converted: Ringbeat sets this variable itself");
         } else {
             if has_shell_syntax {
-                self.note(at, &name, "converted as a shell reads it; systemd ignores a line with `export`, and keeps a trailing comment in the value");
+                self.note(
+                    at,
+                    &name,
+                    "converted as a shell reads it; systemd ignores a line with `export`, \
+                     and keeps a trailing comment in the value",
+                );
             }
             self.variables.insert(name, Value::Text(value));
         }

@@ -20,13 +20,20 @@ impl<'a> Converter<'a> {
         let other_agent: &str = "use another fence agent, or keep Pacemaker and replace only Corosync";
         match device.agent.as_str() {
             "fence_scsi" if parameter(device, "devices").is_none() => {
-                self.open_fencing(element, "without `devices`, fence_scsi uses the disks of clustered LVM, which needs DLM", "list the disks in `devices`");
+                self.open_fencing(
+                    element,
+                    "without `devices`, fence_scsi uses the disks of clustered LVM, which needs DLM",
+                    "list the disks in `devices`",
+                );
             }
             "fence_scsi" => {}
             "fence_compute" | "fence_evacuate" | "fence_pcmk" => {
                 self.open_fencing(element, &format!("{} calls Pacemaker's tools", device.agent), other_agent);
             }
-            "fence_kdump" => element.note("kdump may take the nodes that it notifies from Pacemaker: list them in its own settings, as fence_kdump_nodes"),
+            "fence_kdump" => element.note(
+                "kdump may take the nodes that it notifies from Pacemaker: list them in \
+                 its own settings, as fence_kdump_nodes",
+            ),
             "fence_azure_arm" | "fence_aws" | "fence_gce" | "fence_aliyun" if self.local_node.is_none() => {
                 element.note("only an import on a node reads Pacemaker's environment: copy any proxy to [agent_environment]");
             }
@@ -34,12 +41,19 @@ impl<'a> Converter<'a> {
                 let disks = parameter(device, "devices").unwrap_or_default().split([',', ';']);
                 let count: usize = disks.filter(|disk| !disk.trim().is_empty()).count();
                 if self.scope.options.is_trial && (1..SBD_DISKS_MIN).contains(&count) {
-                    element.note("SBD has fewer than three disks: without Pacemaker, the loss of one disk resets all nodes at once; add disks before the takeover");
+                    element.note(
+                        "SBD has fewer than three disks: without Pacemaker, the loss of one disk \
+                         resets all nodes at once; add disks before the takeover",
+                    );
                 }
             }
             agent => {
                 if let Some(call) = self.missing_tool(&format!("/usr/sbin/{agent}"), false) {
-                    self.open_fencing(element, &format!("its agent needs Pacemaker or Corosync, because {call}"), other_agent);
+                    self.open_fencing(
+                        element,
+                        &format!("its agent needs Pacemaker or Corosync, because {call}"),
+                        other_agent,
+                    );
                 }
             }
         }
@@ -55,7 +69,9 @@ impl<'a> Converter<'a> {
         let targets = self.desired.nodes.iter().filter(|node| device.is_for(&node.name));
         let keys: Option<Vec<String>> = targets.map(|node| scsi_key(names?, &device, &node.name)).collect();
         let Some(keys) = keys.filter(|keys| !keys.is_empty()) else {
-            let help: &str = "import the CIB together with a corosync.conf that has cluster_name and names each node, or write a device for each node with the `key` in its /run/cluster/fence_scsi.key";
+            let help: &str = "import the CIB together with a corosync.conf that has cluster_name and \
+                 names each node, or write a device for each node with the `key` in its \
+                 /run/cluster/fence_scsi.key";
             self.open_fencing(element, "without `key`, fence_scsi needs Corosync", help);
             return vec![device];
         };

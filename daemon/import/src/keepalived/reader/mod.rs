@@ -246,7 +246,12 @@ impl Reader<'_> {
         }
         let is_socket: bool = path.starts_with("/dev/tcp/") || path.starts_with("/dev/udp/");
         if is_socket && self.facts.files.as_ref().is_some_and(HostFiles::has_other_shell) {
-            self.note(&line.at, line.keyword(), "bash now opens the connection; under keepalived it always fails where /bin/sh is not bash, as on this machine");
+            self.note(
+                &line.at,
+                line.keyword(),
+                "bash now opens the connection; under keepalived it always fails where \
+                 /bin/sh is not bash, as on this machine",
+            );
         }
         let mut script: String = first.clone();
         if has_operator {
