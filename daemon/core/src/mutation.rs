@@ -357,4 +357,6 @@ pub enum Mutation {
     EngineResumedEarly,
     /// The former engine stays disabled and suspended when it gets the resources back.
     EngineNotResumed,
+    /// A peer whose ring port is blocked joins again after each reboot.
+    RingBlockForgotten,
 }

@@ -2,6 +2,8 @@
 //!
 //! After a lost token, each peer is probed on that port until it answers. A probe counts as missed only if the peer has sent a
 //! membership message since the last miss, so a stalled daemon is not taken for a blocked port.
+//!
+//! Only an answer ends the verdict. A firewall outlasts a reboot, and each rejoin would break the ring and get the peer fenced again.
 
 use ringbeat_common::limits::NODES_MAX;
 
@@ -28,6 +30,8 @@ pub(super) struct RingCheck {
     pub(super) blip_timeout_ns: u64,
     due_ns: u64,
     unreachable: u64,
+    /// The unreachable peers that have not answered since, also while they are silent.
+    unanswered: u64,
 }
 
 impl RingCheck {
@@ -39,6 +43,7 @@ impl RingCheck {
         blip_timeout_ns: 0,
         due_ns: 0,
         unreachable: 0,
+        unanswered: 0,
     };
 
     pub(super) fn begin(&mut self, peers: u64, now_ns: u64) {
@@ -50,6 +55,7 @@ impl RingCheck {
 
     pub(super) const fn answered(&mut self, slot: u8) {
         self.pending &= !(1 << (slot & 63));
+        self.unanswered &= !(1 << (slot & 63));
     }
 
     pub(super) fn next_timeout(&self) -> Option<u64> {
@@ -67,13 +73,13 @@ impl Membership {
 
     /// The peers that are heard, and do not answer on the ring's port.
     pub const fn ring_unreachable(&self) -> u64 {
-        self.ring_check.unreachable
+        self.ring_check.unreachable & self.hears
     }
 
     /// Sends the probes that are due, and counts the misses.
     pub(super) fn check_ring(&mut self, now_ns: u64) {
         let check = &mut self.ring_check;
-        check.pending &= self.hears;
+        check.pending = (check.pending | check.unanswered) & self.hears;
         if check.pending != 0 && now_ns >= check.due_ns {
             check.due_ns = now_ns + INTERVAL_NS;
             for slot in bits(check.pending & !self.restarting).map(usize::from) {
@@ -88,7 +94,10 @@ impl Membership {
             check.misses[*slot] >= MISSES
                 && now_ns.saturating_sub(check.began_ns[*slot]) >= check.blip_timeout_ns
         });
-        let unreachable = missed.fold(0, |set, slot| set | 1 << slot);
+        let unreachable = missed.fold(check.unanswered, |set, slot| set | 1 << slot);
+        if self.mutation != Mutation::RingBlockForgotten {
+            check.unanswered = unreachable;
+        }
         let before = std::mem::replace(&mut check.unreachable, unreachable);
         for slot in bits((before ^ unreachable) & self.hears) {
             self.outputs.push_back(Output::RingReach { slot, is_reachable: before >> slot & 1 != 0 });

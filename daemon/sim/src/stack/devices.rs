@@ -75,3 +75,20 @@ caught! {
     device_test_unyielding: test_yields by DeviceTestUnyielding in fenced_during_tests;
     power_on_unannounced: healthy_device by PowerOnUnannounced in fenced_by_hand;
 }
+
+/// The firewall of the holder outlasts its reboot.
+#[test]
+fn a_node_with_a_blocked_ring_port_does_not_rejoin() {
+    let rejoins = |mutation: Mutation| {
+        let mut seed: Seed =
+            Seed::quiet(0, 3, FENCED).with([1, 2].map(|peer| (1000, 20_000, Fault::RingOnly(peer, 0))));
+        seed.plan.trouble_ns = 21_000 * MS;
+        let world = seed.at(20_000, mutation);
+        assert!(mutation != Mutation::None || world.wrong.is_empty(), "{:?}", world.wrong);
+        let later_boots: Vec<_> = world.logs.iter().filter(|log| log.slot == 0).skip(1).collect();
+        assert!(!later_boots.is_empty(), "it was not fenced");
+        later_boots.iter().flat_map(|log| &log.installed).any(|view| view.members != 1)
+    };
+    assert!(!rejoins(Mutation::None));
+    assert!(rejoins(Mutation::RingBlockForgotten));
+}
