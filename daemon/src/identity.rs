@@ -20,8 +20,10 @@ use crate::sys::host::hostname;
 const FILE: &str = "cluster";
 const UUID: &str = "totem.cluster_uuid";
 /// The files that belong to one cluster. Those that identify it move last, so an interrupted move is repeated.
-const CLUSTER_FILES: [&str; 9] = [
+const CLUSTER_FILES: [&str; 11] = [
     "state.redb",
+    "former-keepalived.stage",
+    "former-pacemaker.stage",
     "legacy-agents",
     "quorum",
     "absent",

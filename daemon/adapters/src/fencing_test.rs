@@ -32,7 +32,7 @@ pub(crate) struct FencingTest {
 }
 
 impl FencingTest {
-    /// `nodes` are all that run resources.
+    /// `nodes` are the members that run resources.
     pub(crate) fn new(id: u64, desired: &Desired, own: &str, nodes: &[&str]) -> Self {
         let mut test = Self {
             id: Some(id),
@@ -105,6 +105,11 @@ impl FencingTest {
             Code::NotRunning => self.end_run(Some("it reports the running node as off".to_owned())),
             _ => self.end_run(Some(format!("`{}` fails: {}", outcome.action.name(), cut(&outcome.reason)))),
         }
+    }
+
+    pub(crate) fn interrupt(&mut self) {
+        self.end_run(Some("a node has left during the test".to_owned()));
+        self.queue.clear();
     }
 
     fn end_run(&mut self, error: Option<String>) {

@@ -136,12 +136,11 @@ impl HostObserver {
         let claim: Option<Vec<String>> = read_claim();
         let is_busy: bool = is_locked(&self.files.lock());
         let kind: Option<EngineKind> = engine_of(&self.files);
-        let stage: Option<TakeoverStage> = kind.and_then(|kind| {
-            TakeoverStage::parse(fs::read_to_string(self.files.stage(kind)).ok()?.lines().next()?)
-        });
+        let stage: Option<TakeoverStage> = kind.and_then(|kind| stage_of(&self.files, kind));
         // A new command writes its claim before its stage.
         let mut found =
             EngineState { kind, stage, claim: claim.or_else(read_claim), is_busy, ..EngineState::default() };
+        found.is_disabled = kind.is_some_and(|kind| self.files.units(kind).exists());
         found.has_command = self.has_command();
         self.round = (self.round + 1) % IDLE_ROUNDS;
         let is_due: bool = self.round == 0 || found.is_unfinished() || self.known.as_ref() != Some(&found);
@@ -161,9 +160,16 @@ impl HostObserver {
     }
 }
 
+fn stage_of(files: &TakeoverFiles, kind: EngineKind) -> Option<TakeoverStage> {
+    TakeoverStage::parse(fs::read_to_string(files.stage(kind)).ok()?.lines().next()?)
+}
+
+/// A node may have files of both engines. An unfinished takeover comes first, and one that was rolled back last.
 fn engine_of(files: &TakeoverFiles) -> Option<EngineKind> {
-    let staged = EngineKind::ALL.into_iter().find(|kind| files.stage(*kind).exists());
-    staged.or_else(|| EngineKind::ALL.into_iter().find(|kind| files.units(*kind).exists()))
+    let find = |has: &dyn Fn(EngineKind) -> bool| EngineKind::ALL.into_iter().find(|kind| has(*kind));
+    find(&|kind| stage_of(files, kind).is_some_and(|stage| stage != TakeoverStage::Ended))
+        .or_else(|| find(&|kind| files.units(kind).exists()))
+        .or_else(|| find(&|kind| files.stage(kind).exists()))
 }
 
 fn is_locked(path: &Path) -> bool {

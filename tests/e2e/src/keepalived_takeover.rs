@@ -275,6 +275,10 @@ fn master_dies(ctx: &mut Ctx) -> Result<()> {
         run(lab, node, "systemctl is-enabled keepalived && systemctl is-active keepalived")?;
     }
     it.is_on("n1")?;
+    ctx.step("after the trial's end, Ringbeat leaves keepalived alone");
+    wait_for(SOON, "the trial ends", || run(lab, "n1", "ringbeat cluster trial --stop").map(|_| true))?;
+    expect(lab, "n1", TAKEOVER, 1, "not in a trial")?;
+    run(lab, "n1", "! ringbeat mon -1 | grep 'beside Ringbeat'")?;
     it.down()
 }
 
@@ -307,7 +311,7 @@ fn command_killed(ctx: &mut Ctx) -> Result<()> {
     wait_for(SOON, "mon names it", || {
         expect(lab, "n1", "ringbeat mon -1", 2, "keepalived runs on n2").map(|_| true)
     })?;
-    run(lab, "n2", "systemctl stop keepalived")?;
+    routers.undisturbed(ctx, TAKEOVER, 0, "Ringbeat runs")?;
     wait_for(
         SOON,
         "mon drops it",

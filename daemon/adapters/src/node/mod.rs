@@ -237,6 +237,11 @@ impl FailoverNode {
                 return self.outputs.extend(events.tracks.into_iter().map(NodeOutput::Notice));
             }
             ToController::Regular { view, .. } => {
+                // A fencing may need the device's only session.
+                if self.controller.view().members & !view.members != 0 {
+                    self.abandon_job(&JobOwner::FencingTest);
+                    self.takeover.fencing_test.interrupt();
+                }
                 for id in self.health.begin_view() {
                     self.abandon_job(&JobOwner::DeviceTest(id));
                 }

@@ -180,8 +180,14 @@ impl FailoverNode {
             configured.as_ref().filter(|_| is_tester && self.takeover.fencing_test.id != Some(query.id))
         {
             self.abandon_job(&JobOwner::FencingTest);
-            let nodes: Vec<&str> =
-                self.controller.machine().member().resource_nodes().map(|(_, name)| name).collect();
+            let nodes: Vec<&str> = self
+                .controller
+                .machine()
+                .member()
+                .resource_nodes()
+                .filter(|(slot, _)| self.controller.view().has(*slot))
+                .map(|(_, name)| name)
+                .collect();
             self.takeover.fencing_test = FencingTest::new(query.id, configured, &own, &nodes);
             for order in self.takeover.fencing_test.ask_agents(&mut self.descriptions) {
                 self.begin_job(JobOwner::Description(order.id), order);
@@ -191,6 +197,8 @@ impl FailoverNode {
         TakeoverAnswer {
             phase: configured.and_then(|configured| configured.migration_phase()),
             stage: engine.stage,
+            is_engine_disabled: engine.is_disabled,
+            is_engine_running: engine.is_running,
             has_command: engine.has_command,
             step_error: engine.error,
             fencing_errors: self.takeover.fencing_test.errors(query.id),

@@ -16,15 +16,13 @@ pub const START: &str = r#"others=$(grep -hs corosync- "$former" "$former.active
     if [ -e "$former" ] && [ ! -e "$former.active" ] && corosync-cmapctl -g quorum.device.model 2>/dev/null | grep -q ' = '; then
         others="$others corosync-qdevice"
     fi
-    for unit in $others pacemaker; do systemctl start $unit; done"#;
+    for unit in $others; do systemctl start $unit || :; done; systemctl start pacemaker"#;
 
-/// Begins the maintenance of the whole cluster.
+/// Begins the maintenance of the whole cluster. Another node's daemon may delete the mark at any time, so it is set again.
 pub fn suspend() -> String {
     format!(
-        r#"if runs; then
-            {MARK} --update true
-            [ "$({MAINTENANCE} --query --quiet)" = true ] || {{ crm_resource --wait; {MAINTENANCE} --update true; crm_resource --wait; }}
-        fi"#
+        r#"[ "$({MAINTENANCE} --query --quiet)" != true ] || {{ {MARK} --update true; exit; }}
+        crm_resource --wait; {MARK} --update true; {MAINTENANCE} --update true; {MARK} --update true; crm_resource --wait"#
     )
 }
 
@@ -33,9 +31,12 @@ pub fn mark() -> String {
     format!("{MARK} --update true")
 }
 
-/// Ends the maintenance.
+/// Ends the maintenance if it is the takeover's. The last deletion is for a [`suspend`] that has run in between.
 pub fn resume() -> String {
-    format!("{MAINTENANCE} --delete; {MARK} --delete")
+    format!(
+        r#"settings=$(cibadmin --query --scope crm_config)
+        case $settings in *'"ringbeat-takeover"'*) {MAINTENANCE} --delete; {MARK} --delete; {MAINTENANCE} --delete ;; esac"#
+    )
 }
 
 /// Stops Corosync, and sets the CIB aside. Without cib.xml, Pacemaker would load an archive from before maintenance mode.
@@ -65,10 +66,14 @@ pub fn start_corosync() -> String {
 }
 
 /// All of the stop on one node. The lone node of a pair may have ended the maintenance.
+///
+/// Corosync stays until Pacemaker has stopped on the other nodes too, because sbd may reset one that loses quorum.
 pub(super) fn retire(desired: &Desired) -> String {
     format!(
         r#"if runs && [ "$({MAINTENANCE} --query --quiet)" != true ]; then {MAINTENANCE} --update true; fi
-        {STOP}; {}"#,
+        {STOP}
+        for _ in $(seq 120); do corosync-cpgtool 2>/dev/null | grep -q '^crmd' || break; sleep 1; done
+        {}"#,
         stop_corosync(desired)
     )
 }
@@ -81,8 +86,7 @@ pub(super) fn recover() -> String {
         until cibadmin --query --xpath "//node_state[@uname='$(crm_node --name)'][@join='member']" >/dev/null 2>&1; do
             runs || {{ echo 'Pacemaker has exited' >&2; exit 1; }}; sleep 1
         done
-        settings=$(cibadmin --query --scope crm_config)
-        case $settings in *'"ringbeat-takeover"'*) {} ;; esac"#,
+        {}"#,
         start_corosync(),
         resume()
     )

@@ -41,6 +41,10 @@ pub struct TakeoverAnswer {
     pub phase: Option<MigrationPhase>,
     /// How far its host steps are.
     pub stage: Option<TakeoverStage>,
+    /// A takeover has disabled the former engine there.
+    pub is_engine_disabled: bool,
+    /// That engine runs.
+    pub is_engine_running: bool,
     /// A command runs there.
     pub has_command: bool,
     /// Why the daemon's last host step has failed.

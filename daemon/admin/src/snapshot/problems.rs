@@ -131,9 +131,8 @@ fn former_engines(facts: &StandbyFacts, list: &mut ProblemList) {
                 "takeover_unfinished",
                 format!("the takeover's steps for {name} are not finished on {node}"),
             );
-        } else if engine.is_running && engine.phase.is_none() {
-            let text =
-                format!("{name} runs on {node} beside Ringbeat; run `systemctl disable --now {name}` there");
+        } else if engine.is_running && engine.is_disabled && engine.phase.is_none() {
+            let text = format!("{name} runs on {node} beside Ringbeat; `ringbeat cluster takeover` stops it");
             list.add(Critical, "former_engine", text);
         }
     }

@@ -164,7 +164,7 @@ pub(super) fn set_state_aside(shell: &mut NodeShell) -> Result<(), SetupError> {
     let script = format!(
         r#"cd {} || exit 0
 former=$(mktemp -d former-removed-XXXXXX)
-for file in *; do case $file in former-* | lost+found) ;; *) mv -- "$file" "$former" ;; esac; done"#,
+for file in *; do case $file in *.stage) rm -- "$file" ;; former-* | lost+found) ;; *) mv -- "$file" "$former" ;; esac; done"#,
         files::shell_path(files::STATE_PATH)
     );
     shell.check("set the former state aside", &script).map(drop)

@@ -84,11 +84,10 @@ impl<'a> EngineExchange<'a> {
             failures.push(failure.message());
             let has_all_nodes: bool = absent_nodes(&self.cluster)
                 .is_ok_and(|absent| absent.iter().all(|node| self.state.absent.contains(node)));
-            machine.advance(if has_all_nodes && self.hosts.reconnect() {
-                StepResult::Failed
-            } else {
-                StepResult::NodeLost
-            });
+            if has_all_nodes {
+                self.hosts.reconnect();
+            }
+            machine.advance(if has_all_nodes { StepResult::Failed } else { StepResult::NodeLost });
             if machine.is_rolling_back() && failures.len() == 1 {
                 self.cluster.output.narrate(|_| "A step has failed; rolling back\n".to_owned());
                 self.state.is_forced = true;
@@ -239,8 +238,15 @@ impl<'a> EngineExchange<'a> {
         faults.extend(
             (&running(&self.state.status) - &running(status)).iter().map(|it| format!("not found: {it}")),
         );
-        if faults.is_empty() && !self.state.is_forced {
+        if faults.is_empty() && self.state.absent.is_empty() {
+            // --force accepts only the actions that the preview has shown, whatever their reasons are now.
+            let accepted: Vec<String> = self.state.disagreements(&self.state.status);
             faults = self.state.disagreements(status);
+            faults.retain(|fault| {
+                accepted.iter().all(|known| known.split(": ").next() != fault.split(": ").next())
+            });
+        }
+        if !self.state.is_forced {
             faults.extend(members::absent_witnesses(&self.cluster)?);
         }
         if faults.is_empty() {

@@ -123,17 +123,15 @@ impl EngineHosts {
         Ok((Self { equipped, prelude, ..hosts }, engine))
     }
 
-    /// Logs in again where the connection has ended. Returns whether all nodes answer.
-    pub(super) fn reconnect(&mut self) -> bool {
+    /// Logs in again where the connection has ended. Where that fails, so does the next step.
+    pub(super) fn reconnect(&mut self) {
         for shell in &mut self.shells {
-            if shell.check("answer", ":").is_err() {
-                let Ok(new) = NodeShell::open_uninterruptible(&shell.target, shell.is_local) else {
-                    return false;
-                };
+            if shell.check("answer", ":").is_err()
+                && let Ok(new) = NodeShell::open_uninterruptible(&shell.target, shell.is_local)
+            {
                 *shell = new;
             }
         }
-        true
     }
 
     /// Runs a script on each node that has the engine, all at once. Returns the outputs in the order of the names.
@@ -222,14 +220,24 @@ impl EngineHosts {
         self.run_all("record the takeover's progress", &script).map(drop)
     }
 
-    /// Release 0.4.0 records no stage, and the daemons need one to end its takeover. The engine is stopped only after the verification.
-    pub(super) fn infer_stages(&mut self) -> Result<(), SetupError> {
-        let script: String = format!(
-            "if runs; then {}; else {}; fi",
-            record(TakeoverStage::Prepared),
-            record(TakeoverStage::Verified)
-        );
-        self.run_all("record the takeover's progress", &script).map(drop)
+    /// The nodes on which the engine runs.
+    pub(super) fn running(&mut self) -> Result<Vec<String>, SetupError> {
+        let answers: Vec<String> =
+            self.run_all("look for the former engine", "if runs; then echo runs; fi")?;
+        Ok(self
+            .names
+            .iter()
+            .zip(answers)
+            .filter(|(_, answer)| answer == "runs")
+            .map(|(name, _)| name.clone())
+            .collect())
+    }
+
+    /// Release 0.4.0 records no stage, and the daemons need one to end its takeover. All get the same, because the first may decide.
+    pub(super) fn infer_stages(&mut self, has_all_nodes: bool) -> Result<(), SetupError> {
+        let is_stopped_nowhere: bool = has_all_nodes && self.running()? == self.equipped;
+        let stage = if is_stopped_nowhere { TakeoverStage::Prepared } else { TakeoverStage::Verified };
+        self.run_all("record the takeover's progress", &record(stage)).map(drop)
     }
 
     pub(super) fn finish(&mut self, owner: ResourceOwner) -> Result<(), SetupError> {

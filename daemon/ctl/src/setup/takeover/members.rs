@@ -33,19 +33,31 @@ pub(super) fn ask(cluster: &Cluster<'_>, query: &TakeoverQuery) -> Result<Option
     Ok(report.silent.is_empty().then(|| answers.collect()))
 }
 
-/// The answers, unless another command is taking steps.
+/// The answers of all members that run resources, unless another command is taking steps.
 pub(super) fn without_command(cluster: &Cluster<'_>) -> Result<MemberAnswers, Failure> {
-    let mut answers = MemberAnswers::new();
-    poll::until::<Failure>(COMMAND_WAIT, POLL_INTERVAL, || {
-        answers = ask(cluster, &TakeoverQuery::default())?.unwrap_or_default();
-        Ok(!answers.values().any(|answer| answer.has_command))
-    })?;
-    match answers.iter().find(|(_, answer)| answer.has_command) {
-        Some((node, _)) => {
-            Err(refusal(format!("another takeover is running on {node}"), "wait until it has ended").into())
+    let is_pending = |result: &Result<MemberAnswers, Failure>| result.is_err();
+    poll::retry_while(COMMAND_WAIT, POLL_INTERVAL, || ask_idle_members(cluster), is_pending)
+}
+
+fn ask_idle_members(cluster: &Cluster<'_>) -> Result<MemberAnswers, Failure> {
+    let nodes = cluster.client()?.quorum()?.nodes;
+    let answers: MemberAnswers = ask(cluster, &TakeoverQuery::default())?
+        .ok_or_else(|| refusal("a member does not answer", "see `ringbeat mon`, and try again"))?;
+    for node in nodes.iter().filter(|node| node.member && !node.witness).map(|node| &node.name) {
+        let Some(answer) = answers.get(node) else {
+            return Err(refusal(
+                format!("the daemon of {node} could not end an interrupted takeover"),
+                "upgrade it to this release, and check the ring with `ringbeat mon`",
+            )
+            .into());
+        };
+        if answer.has_command {
+            return Err(
+                refusal(format!("another takeover is running on {node}"), "wait until it has ended").into()
+            );
         }
-        None => Ok(answers),
     }
+    Ok(answers)
 }
 
 /// Waits until the daemons have put an engine in charge. None if they have not, or a host step of theirs fails.
@@ -104,7 +116,7 @@ pub(super) fn fencing_errors(
             let Some(mut answers) = ask(cluster, &query)? else { return Ok(false) };
             found = match answers.remove(node) {
                 Some(answer) => answer.fencing_errors,
-                None => Some(vec!["its daemon is absent, or too old to test the devices".to_owned()]),
+                None => Some(vec!["it has left the cluster".to_owned()]),
             };
             Ok(found.is_some())
         })?;

@@ -10,6 +10,7 @@ mod presence;
 use std::collections::BTreeMap;
 
 use clap::Args;
+use ringbeat_admin::former_engine::TakeoverAnswer;
 use ringbeat_admin::outlook::{Outlook, short_list};
 use ringbeat_admin::span::Span;
 use ringbeat_core::node::admin::migration::{EngineKind, ResourceOwner};
@@ -151,10 +152,23 @@ fn end_earlier_run(cluster: &Cluster<'_>, options: &TakeoverOptions) -> Result<E
         cluster.output.confirm("This ends the unfinished takeover of an earlier release.\n", options.yes)?;
         let (mut hosts, engine) = EngineHosts::connect(cluster, options, &absent)?;
         engine.suspend(&mut hosts)?;
-        hosts.infer_stages()?;
+        hosts.infer_stages(absent.is_empty())?;
     }
     members::await_owner(cluster, options.timeout.0);
     Ok(EarlierRun::Unfinished)
+}
+
+/// Whether the command has something to do outside a trial. After `cluster trial --stop` it must not touch the other engine.
+fn has_work_without_trial(cluster: &Cluster<'_>, options: &TakeoverOptions) -> Result<bool, Failure> {
+    let answers = members::without_command(cluster)?;
+    if options.undo {
+        return Ok(answers.values().any(|answer| answer.is_engine_disabled)
+            || answers.values().all(|answer| answer.stage.is_none()));
+    }
+    let is_left = |answer: &TakeoverAnswer| {
+        answer.is_engine_disabled && (answer.stage.is_some() || answer.is_engine_running)
+    };
+    Ok(!cluster.desired()?.resources.is_empty() && answers.values().any(is_left))
 }
 
 impl ClusterState {
@@ -169,7 +183,8 @@ impl ClusterState {
             let help = "start ringbeatd of this release on all nodes; `ringbeat cluster recover --help` covers nodes that are gone for good";
             return Err(refusal("the daemons cannot end the unfinished takeover", help).into());
         };
-        let has_reached_aim: bool = owner == options.aim() && earlier != EarlierRun::Nothing;
+        let has_reached_aim: bool =
+            owner == options.aim() && (earlier != EarlierRun::Nothing || !options.undo);
         let is_unfinished: bool = earlier == EarlierRun::Unfinished || options.undo && desired.is_trial();
         if !(absent.is_empty() || has_reached_aim || is_unfinished && options.force) {
             let help = if is_unfinished {
@@ -230,7 +245,7 @@ impl ClusterState {
 pub(crate) fn run(cluster: Cluster<'_>, options: &TakeoverOptions) -> Result<Exit, Failure> {
     let earlier: EarlierRun = end_earlier_run(&cluster, options)?;
     let mut state = ClusterState::read(&cluster, options, earlier)?;
-    if state.desired.migration.is_none() && !options.undo && earlier == EarlierRun::Nothing {
+    if state.desired.migration.is_none() && !has_work_without_trial(&cluster, options)? {
         return Err(
             refusal("the cluster is not in a trial", "begin with `ringbeat cluster trial FILE`").into()
         );

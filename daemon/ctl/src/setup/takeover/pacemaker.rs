@@ -109,7 +109,12 @@ impl FormerEngine for Pacemaker {
     }
 
     fn suspend(&self, hosts: &mut EngineHosts) -> Result<(), SetupError> {
-        hosts.run_once("put Pacemaker into maintenance mode", &pacemaker::suspend()).map(drop)
+        let running: Vec<String> = hosts.running()?;
+        hosts
+            .run("put Pacemaker into maintenance mode", |node| {
+                running.first().filter(|first| *first == node).map(|_| pacemaker::suspend())
+            })
+            .map(drop)
     }
 
     fn stop_holders(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
@@ -138,12 +143,10 @@ impl FormerEngine for Pacemaker {
         };
         let cib = poll::retry_while(timeout, POLL, read_joined, is_pending)?;
         hosts.run_once("mark Pacemaker's maintenance mode", &pacemaker::mark())?;
-        let count_votes = || hosts.run_all("get all of Corosync's votes", ALL_VOTES);
-        if let Err(error) = poll::retry_while(timeout.min(VOTES_TIMEOUT), POLL, count_votes, Result::is_err) {
-            if !state.is_forced {
-                return Err(error);
-            }
-            hosts.warnings.push(format!("Pacemaker may lack quorum after a failure: {error}"));
+        let votes =
+            poll::retry_while(timeout.min(VOTES_TIMEOUT), POLL, || count_votes(hosts), Result::is_err);
+        if !state.is_forced {
+            votes?;
         }
         hosts.run("copy the node attributes", |node| Some(attribute_commands(state, node)))?;
         let mut actions = Vec::new();
@@ -158,9 +161,22 @@ impl FormerEngine for Pacemaker {
         if state.is_forced { Ok(()) } else { Err(error.quoting(&actions.join("\n"))) }
     }
 
-    fn resume(&self, hosts: &mut EngineHosts, _: &ClusterState) -> Result<(), SetupError> {
-        hosts.run_once("end Pacemaker's maintenance mode", &pacemaker::resume()).map(drop)
+    fn resume(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
+        // Without the list of units, the daemons have ended the takeover's maintenance already.
+        let script: String =
+            format!("[ ! -e \"$former\" ] || {}\n{}", pacemaker::mark(), pacemaker::resume());
+        hosts.run_once("end Pacemaker's maintenance mode", &script)?;
+        if state.absent.is_empty()
+            && let Err(error) = count_votes(hosts)
+        {
+            hosts.warnings.push(format!("Pacemaker may lack quorum after a failure: {error}"));
+        }
+        Ok(())
     }
+}
+
+fn count_votes(hosts: &mut EngineHosts) -> Result<(), SetupError> {
+    hosts.run_all("get all of Corosync's votes", ALL_VOTES).map(drop)
 }
 
 fn read_cib(hosts: &mut EngineHosts, script: &str) -> Result<Cib, SetupError> {
@@ -241,6 +257,17 @@ fn outdated(own: &Desired, present: &Desired) -> Vec<String> {
     let settings = [
         ("other fencing levels", own.fence_levels != present.fence_levels),
         ("stonith-enabled", present.cluster.stonith_enabled && !own.cluster.stonith_enabled),
+        (
+            "another stonith-action",
+            present.cluster.stonith_enabled && own.cluster.stonith_action != present.cluster.stonith_action,
+        ),
+        (
+            "other variables for its agents",
+            present
+                .agent_environment
+                .iter()
+                .any(|(name, value)| own.agent_environment.get(name) != Some(value)),
+        ),
         ("another no-quorum-policy", own.cluster.no_quorum_policy != present.cluster.no_quorum_policy),
     ];
     missing.extend(settings.iter().filter(|it| it.1).map(|it| it.0.to_owned()));

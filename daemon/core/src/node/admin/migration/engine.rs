@@ -71,6 +71,8 @@ pub struct EngineState {
     pub kind: Option<EngineKind>,
     /// It runs here, suspended or not.
     pub is_running: bool,
+    /// A takeover has disabled it, and no way back has followed.
+    pub is_disabled: bool,
     /// None outside a takeover.
     pub stage: Option<TakeoverStage>,
     /// A command may take host steps here. It needs these nodes.

@@ -94,6 +94,7 @@ pub struct TakeoverMachine {
     has_claimed: bool,
     /// The former engine may be stopped on a holder.
     has_stopped: bool,
+    has_failed_test: bool,
     is_rolling_back: bool,
 }
 
@@ -121,12 +122,12 @@ impl TakeoverMachine {
                 Commit(Some(Return), Some(Trial)),
                 Host(Resume),
             ],
-            // The daemons have reached the aim of an earlier run, and a host step may be left.
+            // The daemons have reached the aim of an earlier run, or the former engine was started by mistake.
             (ResourceOwner::Former, ResourceOwner::Former) => {
                 vec![Host(Claim(TakeoverStage::Prepared)), Host(Resume)]
             }
             (ResourceOwner::Ringbeat, ResourceOwner::Ringbeat) => {
-                vec![Host(Claim(TakeoverStage::Retired)), Host(Suspend), Host(StopHolders)]
+                vec![Host(Claim(TakeoverStage::Retired)), Host(Suspend), Host(StopHolders), TestFencing]
             }
         };
         match mutation {
@@ -145,6 +146,7 @@ impl TakeoverMachine {
             phase: (owner == ResourceOwner::Former).then_some(Trial),
             has_claimed: false,
             has_stopped: false,
+            has_failed_test: false,
             is_rolling_back: false,
         }
     }
@@ -163,10 +165,13 @@ impl TakeoverMachine {
     pub fn advance(&mut self, result: StepResult) {
         self.has_claimed |= matches!(self.step, Host(Claim(_)));
         self.has_stopped |= self.step == Host(StopHolders);
+        self.has_failed_test |= (self.step, result) == (TestFencing, StepResult::Failed);
         match (self.step, result) {
             (Done | Failed(_), _) => {}
             // After a failed test or verification, the aim is no success.
-            (Abandon, StepResult::Ended(owner)) if owner == self.aim && !self.is_rolling_back => {
+            (Abandon, StepResult::Ended(owner))
+                if owner == self.aim && !self.is_rolling_back && !self.has_failed_test =>
+            {
                 self.rest = [Done].into()
             }
             (Abandon, StepResult::Ended(owner)) => self.rest = [Failed(Some(owner))].into(),

@@ -237,6 +237,8 @@ impl TakeoverWatch {
             && facts.is_availability_first
             && facts.engine.stage != Some(TakeoverStage::Resumed);
         match (owner, facts.is_committed) {
+            // `cluster trial --stop` has emptied the configuration.
+            (_, true) if facts.configured.resources.is_empty() => Some(LocalStep::Restore),
             (ResourceOwner::Ringbeat, true) => Some(LocalStep::Retire),
             (ResourceOwner::Former, true) => Some(LocalStep::Restore),
             (ResourceOwner::Former, false) if may_resume => Some(LocalStep::Resume),
@@ -283,4 +285,34 @@ impl TakeoverWatch {
 fn lasted_ns(since_ns: &mut Option<u64>, holds: bool, now_ns: u64) -> u64 {
     *since_ns = holds.then(|| since_ns.unwrap_or(now_ns));
     now_ns.saturating_sub(since_ns.unwrap_or(now_ns))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_node_keeps_its_engine_after_the_trial_was_stopped() {
+        let engine = EngineState {
+            kind: Some(EngineKind::Keepalived),
+            stage: Some(TakeoverStage::Prepared),
+            ..EngineState::default()
+        };
+        for (text, step) in [("", LocalStep::Restore), ("resource = [{ name = 'ip' }]", LocalStep::Retire)] {
+            let facts = TakeoverFacts {
+                configured: &toml::from_str(text).unwrap(),
+                is_committed: true,
+                own: "n1",
+                engine: &engine,
+                members: [("n1", Some(&engine))].into(),
+                absent: BTreeSet::new(),
+                is_quorate: true,
+                can_commit: true,
+                is_lone: false,
+                is_availability_first: false,
+                is_leaving: false,
+            };
+            assert_eq!(TakeoverWatch::default().poll(&facts, 0), Some(WatchAction::Local(step)));
+        }
+    }
 }
