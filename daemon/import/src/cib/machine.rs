@@ -24,10 +24,35 @@ impl LocalMachine {
     }
 
     /// A node's name need not be its host name. One listed node proves nothing, because Debian's sample lists `node1`.
-    pub(super) fn is_among(&self, nodes: &[Node]) -> bool {
+    pub(super) fn is_among(&self, nodes: &[Node], cluster: Option<&str>) -> bool {
+        let own_cluster: Option<&str> = self.corosync.as_ref().and_then(|names| names.cluster.as_deref());
+        if own_cluster.zip(cluster).is_some_and(|(own, imported)| own != imported) {
+            return false;
+        }
         let is_named: bool = nodes.iter().any(|node| is_same_host(&self.hostname, &node.name));
         let is_listed =
             |node: &&Node| self.corosync.as_ref().is_some_and(|names| names.position(&node.name).is_some());
         is_named || nodes.iter().filter(is_listed).count() > 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namesake_in_another_cluster_is_no_node() {
+        let conf =
+            CorosyncConf::parse("totem {\nversion: 2\ncluster_name: staging\n}\n", CONF_PATH, None).unwrap();
+        let machine = LocalMachine {
+            hostname: "n1".to_owned(),
+            files: HostFiles::new("/nonexistent"),
+            corosync: Some(conf.names()),
+        };
+        let nodes = [Node { name: "n1".to_owned(), ..Node::default() }];
+        assert_eq!(
+            [None, Some("staging"), Some("shop")].map(|cluster| machine.is_among(&nodes, cluster)),
+            [true, true, false]
+        );
     }
 }

@@ -362,7 +362,10 @@ impl<'a> Converter<'a> {
         operations.set(&mut self.desired.cluster.operation_timeout_ms, "timeout", properties::timeout_ms);
         operations.pair("record-pending");
         self.convert_nodes(configuration, properties.text("cluster-name"));
-        self.local_node = options.machine.as_ref().filter(|machine| machine.is_among(&self.desired.nodes));
+        self.local_node = options
+            .machine
+            .as_ref()
+            .filter(|machine| machine.is_among(&self.desired.nodes, properties.text("cluster-name")));
         self.convert_resources(configuration);
         self.choose_fence_action();
         self.convert_constraints(configuration);
