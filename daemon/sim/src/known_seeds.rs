@@ -29,6 +29,7 @@ const KNOWN_SEEDS: &[(&str, u64)] = &[
     ("stack::coordinator::orders_overtaken", 16),
     ("stack::coordinator::others_idle", 14),
     ("stack::coordinator::view_unchecked", 12),
+    ("stack::engine_change::master_unyielding", 527),
     ("stack::gateways::claim_unchecked", 19),
     ("stack::gateways::claimed_without_lease", 9),
     ("stack::holds::address_not_restored", 11),
