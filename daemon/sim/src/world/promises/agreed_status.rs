@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
 use ringbeat_core::failover::Version;
+use ringbeat_core::node::controller::Controller;
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::Moment;
+use ringbeat_core::policy::status::{Instance, NodeState};
 
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
@@ -37,13 +39,30 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
         return None;
     }
     let (first, before) = world.upper.statuses.entry(place).or_insert_with(|| (slot, status.clone()));
-    (*before != status && !Exemption::LocalStatus.excuses(shared(before) == shared(&status)))
-        .then(|| ("same_status", format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}")))
+    (*before != status
+        && !Exemption::LocalStatus.excuses(shared(before, controller) == shared(&status, controller)))
+    .then(|| ("same_status", format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}")))
 }
 
-/// A loss of quorum is not a message, and the failure behind a standby expires by each node's clock.
-fn shared(status: &Status) -> Status {
-    let mut status = Status { quorate: true, majority: true, ..status.clone() };
-    status.nodes.iter_mut().for_each(|it| it.standby = false);
-    status
+/// A loss of quorum is not a message, and the failure behind a standby expires by each node's clock. The failures of a fenced
+/// node reach a joining node through the store.
+fn shared(status: &Status, controller: &Controller) -> Status {
+    let mut shared = Status { quorate: true, majority: true, ..status.clone() };
+    for node in &mut shared.nodes {
+        node.standby = false;
+    }
+    let is_stored = |instance: &Instance| {
+        let on_node =
+            controller.desired().and_then(|desired| desired.notes.memory.failures.get(&instance.node));
+        on_node
+            .and_then(|failures| failures.get(&instance.resource))
+            .is_some_and(|stored| stored.lasting.is_some() && stored.last == instance.last_failure)
+    };
+    shared.instances.retain(|instance| {
+        let is_off: bool =
+            status.nodes.iter().any(|node| node.name == instance.node && node.state == NodeState::Offline);
+        let is_only_failure: bool = instance.failed.is_some() && !instance.role.is_active();
+        !(is_off && is_only_failure) || is_stored(instance)
+    });
+    shared
 }
