@@ -55,7 +55,9 @@ impl FencingTest {
     /// The requests for the agents' metadata. An agent may have been replaced since the last test.
     pub(crate) fn ask_agents(&self, descriptions: &mut Descriptions) -> Vec<Order> {
         let agents: BTreeSet<&String> = self.queue.iter().map(|(device, _)| &device.agent).collect();
-        agents.into_iter().filter_map(|name| descriptions.ask(&Agent::Fence(name.clone()))).collect()
+        let orders = agents.into_iter().filter_map(|name| descriptions.ask(&Agent::Fence(name.clone())));
+        // An agent that loads a large library can need longer than a validation waits.
+        orders.map(|order| Order { timeout: order.timeout.max(self.timeout), ..order }).collect()
     }
 
     /// None until the test with this id has ended.

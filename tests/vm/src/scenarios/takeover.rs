@@ -80,6 +80,8 @@ pub(super) fn from_pacemaker(cluster: &mut TestCluster) -> Result<()> {
     counted(cluster, |cluster| {
         PageSection::find(PAGE, "Convert")?.follow(cluster)?;
         cluster.wait_for_members()?;
+        // Under emulation, fence_sbd can load for longer than a validation waits.
+        cluster.wait_for_command(1, "ringbeat cluster trial converted/cluster.toml")?;
         PageSection::find(PAGE, "Try it, and take over")?
             .replace(
                 "takeover --yes",
