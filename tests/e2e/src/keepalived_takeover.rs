@@ -341,6 +341,15 @@ fn fails_over_meanwhile(ctx: &mut Ctx) -> Result<()> {
     routers.is_on("n1")?;
     run(lab, "n2", "rm /run/down")?;
     wait_for(SOON, "the engines agree", || run(lab, "n1", "ringbeat cluster trial").map(|_| true))?;
+    ctx.step("keepalived's dump cannot be read");
+    run(
+        lab,
+        "n1",
+        r"printf '#!/bin/sh\ncase $* in *.data) exit 1 ;; esac; exec /bin/grep \042$@\042\n' >../grep; chmod +x ../grep",
+    )?;
+    expect(lab, "n1", &format!("{TAKEOVER} --force"), 1, "its state is unknown")?;
+    ctx.step("a route has the protocol of keepalived before 2.1.4");
+    run(lab, "n1", "rm ../grep; ip route append 198.51.100.0/24 via 10.78.0.200 dev svc0 proto 112")?;
     expect(lab, "n1", TAKEOVER, 0, "stays on n1")?;
     run(lab, "n1", "touch /run/down")?;
     routers.is_on("n2")?;

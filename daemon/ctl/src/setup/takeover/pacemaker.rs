@@ -326,6 +326,8 @@ fn transition(output: &str, cib: &Cib) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_admin::former_engine::{DISABLE, ENABLE, TakeoverFiles};
+
     use super::*;
 
     #[test]
@@ -347,6 +349,32 @@ mod tests {
                 "fence_device = [{{ name = 'pill', agent = 'fence_sbd', parameters.devices = '{disks}' }}]"
             );
             assert_eq!(few_sbd_disks(&toml::from_str(&text).unwrap()).len(), count, "{disks}");
+        }
+    }
+
+    fn shell(script: &str) -> std::process::Output {
+        std::process::Command::new("sh").args(["-ec", script]).output().unwrap()
+    }
+
+    #[test]
+    fn the_way_back_starts_a_quorum_device_that_was_not_enabled() {
+        let directory = tempfile::tempdir().unwrap();
+        let prelude = TakeoverFiles::new(directory.path(), &directory.path().join("control"))
+            .prelude(EngineKind::Pacemaker);
+        let tools = "sync() { :; }; systemctl() { case $1 in is-enabled) false ;; is-active) [ $3 != corosync-notifyd ] ;; *) echo $* ;; esac; }";
+        let output = shell(&[&prelude, tools, DISABLE, pacemaker::START, ENABLE].join("\n"));
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "start corosync-qdevice\nstart pacemaker\n");
+    }
+
+    #[test]
+    fn a_missing_vote_is_found() {
+        for (report, has_all) in [
+            ("Expected votes:   3\nTotal votes:      3", true),
+            ("Expected votes:   3\nTotal votes:      2", false),
+            ("", false),
+        ] {
+            let script = ALL_VOTES.replace("corosync-quorumtool -s", &format!("echo '{report}'"));
+            assert_eq!(shell(&script).status.success(), has_all, "{report}");
         }
     }
 }
