@@ -23,6 +23,8 @@ pub(super) fn keepalived_way_back(cluster: &mut TestCluster) -> Result<()> {
 }
 
 pub(super) fn pacemaker_takeover(cluster: &mut TestCluster) -> Result<()> {
+    // A trial sees Pacemaker's last move late under emulation, and --force would accept the outdated placement.
+    cluster.wait_for_command(1, "ringbeat cluster trial")?;
     // The guests have one SBD disk.
     survives(cluster, &NODES, "--force", "stop corosync")
 }
