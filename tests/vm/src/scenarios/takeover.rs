@@ -15,8 +15,8 @@ use crate::page::PageSection;
 const PAGE: &str = include_str!("../../../../docs/how-to/migrate-from-pacemaker.md");
 const PING_INTERVAL_MS: u64 = 20;
 const LOSS_MAX_MS: u64 = 50;
-const SBD: &str =
-    "modprobe i6300esb; printf 'SBD_DEVICE=/dev/vdd\\nSBD_WATCHDOG_TIMEOUT=120\\n' >> /etc/default/sbd
+const SBD: &str = "modprobe i6300esb; echo i6300esb > /etc/modules-load.d/watchdog.conf
+    printf 'SBD_DEVICE=/dev/vdd\\nSBD_WATCHDOG_TIMEOUT=120\\n' >> /etc/default/sbd
     SYSTEMCTL_SKIP_SYSV=1 systemctl enable sbd; SYSTEMCTL_SKIP_SYSV=1 systemctl disable --now nginx";
 const RESOURCES: &str = r#"<configuration><resources>
     <primitive id="nginx" class="systemd" type="nginx"/>
