@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn a_namesake_in_another_cluster_is_no_node() {
         let conf =
-            CorosyncConf::parse("totem {\nversion: 2\ncluster_name: staging\n}\n", CONF_PATH, None).unwrap();
+            CorosyncConf::parse("totem {\nversion: 2\ncluster_name: staging\n}\nnodelist {\nnode {\nnodeid: 1\nring0_addr: 192.0.2.1\n}\n}\n", CONF_PATH, None).unwrap();
         let machine = LocalMachine {
             hostname: "n1".to_owned(),
             files: HostFiles::new("/nonexistent"),
