@@ -300,7 +300,7 @@ mod tests {
         };
         for (text, step) in [("", LocalStep::Restore), ("resource = [{ name = 'ip' }]", LocalStep::Retire)] {
             let facts = TakeoverFacts {
-                configured: &toml::from_str(text).unwrap(),
+                configured: &toml::from_str(text).expect("a configuration"),
                 is_committed: true,
                 own: "n1",
                 engine: &engine,
