@@ -35,7 +35,8 @@ pub(super) fn start_keepalived(node: &Node<'_>, conf: &Path) -> Result<ProcessId
     let file = format!("--use-file={}", conf.display());
     node.start_program(
         "keepalived",
-        &[KEEPALIVED, "--dont-fork", "--vrrp", "--log-console", "--no-syslog", &file],
+        // The nodes share /tmp, where it would write its dump.
+        &["env", "TMPDIR=/run", KEEPALIVED, "--dont-fork", "--vrrp", "--log-console", "--no-syslog", &file],
     )
 }
 
