@@ -193,11 +193,14 @@ pub(super) fn survives_faults(ctx: &mut Ctx) -> Result<()> {
     pacemaker_is_in_charge()?;
 
     ctx.step("the command is killed while Pacemaker is in maintenance mode");
-    let trap = r#"printf '#!/bin/sh\n/usr/sbin/crm_resource "$@"; crm_attribute -qGn maintenance-mode && rm $0 && kill -KILL $(cat /run/command); :\n' >../crm_resource"#;
+    let trap = r#"printf '#!/bin/sh\n/usr/sbin/crm_resource "$@"; crm_attribute -qGn maintenance-mode && mv $0 $0.ran && sleep 3; :\n' >../crm_resource"#;
     expect(
         lab,
         "n1",
-        &format!("{trap}; chmod +x ../crm_resource; {TAKEOVER} & echo $! >/run/command; wait $!"),
+        &format!(
+            "{trap}; chmod +x ../crm_resource; {TAKEOVER} &
+            until [ -e ../crm_resource.ran ] || ! kill -0 $!; do sleep 0.1; done; kill -KILL $!; wait $!"
+        ),
         137,
         "",
     )?;
