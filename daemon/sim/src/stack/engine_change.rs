@@ -91,8 +91,13 @@ impl EngineChange {
     }
 
     fn strike(&mut self) -> Option<()> {
-        let holder: Option<u8> = bits(self.world.serving_nodes()).next().filter(|_| self.dice.permille(400));
-        let slot: u8 = holder.unwrap_or_else(|| self.dice.index(self.world.nodes.len()) as u8);
+        let slot: u8 = if let Some(holder) = bits(self.world.serving_nodes()).next()
+            && self.dice.permille(400)
+        {
+            holder
+        } else {
+            self.dice.index(self.world.nodes.len()) as u8
+        };
         let lasts_ns: u64 =
             if self.dice.permille(600) { LASTING_NS } else { self.dice.within(50, 6000) * MS };
         match (self.dice.index(6), &mut self.world.former().command) {
