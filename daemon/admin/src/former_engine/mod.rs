@@ -17,7 +17,7 @@ use ringbeat_core::policy::desired::Desired;
 pub use self::query::{TakeoverAnswer, TakeoverQuery};
 
 /// Lists the units that are enabled and active. From then on, Ringbeat starts at boot where the former engine did.
-pub const DISABLE: &str = r#"list() { for unit in $units; do if systemctl $1 --quiet $unit; then echo $unit; fi; done; }
+const DISABLE: &str = r#"list() { for unit in $units; do if systemctl $1 --quiet $unit; then echo $unit; fi; done; }
     if [ ! -e "$former" ]; then list is-active | save "$former.active"; list is-enabled | save "$former"; fi
     if [ -s "$former" ]; then
         systemctl is-enabled --quiet ringbeatd || systemctl enable ringbeatd
@@ -25,10 +25,26 @@ pub const DISABLE: &str = r#"list() { for unit in $units; do if systemctl $1 --q
     fi
     sync --file-system /etc"#;
 /// Enables those units again.
-pub const ENABLE: &str =
-    r#"[ ! -s "$former" ] || systemctl enable $(cat "$former"); sync --file-system /etc"#;
+const ENABLE: &str = r#"[ ! -s "$former" ] || systemctl enable $(cat "$former"); sync --file-system /etc"#;
 /// Deletes both lists.
 pub const FORGET: &str = r#"rm -f "$former" "$former.active""#;
+
+/// Keeps the former engine from starting at boot. Fencing counts on some sbd to read a poison pill after any reboot.
+pub fn disable(kind: EngineKind, desired: &Desired) -> String {
+    if kind == EngineKind::Pacemaker && pacemaker::has_sbd(desired) {
+        format!("systemctl enable ringbeat-sbd\n{DISABLE}")
+    } else {
+        DISABLE.to_owned()
+    }
+}
+
+/// Undoes [`disable`]. The configuration may have lost its devices since.
+pub fn enable(kind: EngineKind) -> String {
+    match kind {
+        EngineKind::Keepalived => ENABLE.to_owned(),
+        EngineKind::Pacemaker => format!("{ENABLE}\n{}", pacemaker::DISABLE_SBD),
+    }
+}
 
 /// A text as one shell word.
 pub fn quoted(text: &str) -> String {
@@ -124,8 +140,8 @@ impl TakeoverFiles {
             LocalStep::Revoke => String::new(),
             LocalStep::Yield | LocalStep::Stop => stop,
             LocalStep::Resume => format!("{}\n{resume}", record(TakeoverStage::Resumed)),
-            LocalStep::Retire => format!("{stop}\n{DISABLE}\n{ended}"),
-            LocalStep::Restore => format!("{resume}\n{ENABLE}\n{FORGET}\n{ended}"),
+            LocalStep::Retire => format!("{stop}\n{}\n{ended}", disable(kind, desired)),
+            LocalStep::Restore => format!("{resume}\n{}\n{FORGET}\n{ended}", enable(kind)),
         };
         // A new command may have claimed the node meanwhile.
         let guard =

@@ -17,6 +17,11 @@ pub const START: &str = r#"others=$(grep -hs corosync- "$former" "$former.active
         others="$others corosync-qdevice"
     fi
     for unit in $others; do systemctl start $unit || :; done; systemctl start pacemaker"#;
+pub(super) const DISABLE_SBD: &str = "if systemctl is-enabled --quiet ringbeat-sbd; then systemctl disable ringbeat-sbd; sync --file-system /etc; fi";
+
+pub(super) fn has_sbd(desired: &Desired) -> bool {
+    desired.fence_devices.iter().any(|device| device.agent.ends_with("sbd"))
+}
 
 /// Begins the maintenance of the whole cluster. Another node's daemon may delete the mark at any time, so it is set again.
 pub fn suspend() -> String {
@@ -41,7 +46,6 @@ pub fn resume() -> String {
 
 /// Stops Corosync, and sets the CIB aside. Without cib.xml, Pacemaker would load an archive from before maintenance mode.
 pub fn stop_corosync(desired: &Desired) -> String {
-    let has_sbd: bool = desired.fence_devices.iter().any(|device| device.agent.ends_with("sbd"));
     // A cib.xml beside retired.xml is the empty one of a Pacemaker that was started by mistake.
     format!(
         r#"systemctl stop corosync; {IN_CIB_DIRECTORY}
@@ -49,7 +53,7 @@ pub fn stop_corosync(desired: &Desired) -> String {
         if [ -e retired.xml ] && ! grep -qs '<primitive' cib.xml; then rm -f cib.xml; fi
         [ ! -e cib.xml ] || mv --backup=numbered cib.xml retired.xml; rm -f cib.xml.sig; sync .
         {}"#,
-        if has_sbd { "systemctl enable --now ringbeat-sbd" } else { "" }
+        if has_sbd(desired) { "systemctl enable --now ringbeat-sbd" } else { "" }
     )
 }
 
@@ -58,7 +62,7 @@ pub fn start_corosync() -> String {
     format!(
         "{IN_CIB_DIRECTORY}; [ ! -e retired.xml ] || {{ {STOP}; rm -f cib.xml.sig; mv retired.xml cib.xml; sync .; }}
         if systemctl is-active --quiet ringbeat-sbd; then
-            systemctl disable ringbeat-sbd; kill $(cat /run/sbd.pid)
+            kill $(cat /run/sbd.pid)
             while systemctl is-active --quiet ringbeat-sbd; do sleep 0.2; done
         fi
         systemctl start corosync"

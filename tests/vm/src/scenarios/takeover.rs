@@ -104,7 +104,9 @@ pub(super) fn undo(cluster: &mut TestCluster) -> Result<()> {
 /// Pacemaker gets the resources back, and moves them.
 pub(super) fn way_back(cluster: &mut TestCluster) -> Result<()> {
     undo(cluster)?;
-    cluster.run_all("systemctl is-active sbd; systemctl is-enabled pacemaker")?;
+    cluster.run_all(
+        "systemctl is-active sbd; systemctl is-enabled pacemaker; ! systemctl is-enabled ringbeat-sbd",
+    )?;
     let before = cluster.holder()?;
     cluster.run(before, "crm_attribute --node $HOSTNAME --name standby --update on")?;
     cluster.wait_for_pacemaker(|cluster| {

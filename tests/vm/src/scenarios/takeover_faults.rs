@@ -13,6 +13,9 @@ const SYSTEMCTL: &str = r#"#!/bin/sh
 if [ "$*" = "$(cat /run/trap 2>/dev/null)" ]; then touch /run/trapped; sleep infinity; fi
 exec /usr/bin/systemctl "$@"
 "#;
+/// A node with an SBD disk has started sbd before the daemon.
+const SBD_FIRST: &str = "! grep -qs ^SBD_DEVICE=/ /etc/default/sbd ||
+    journalctl -b _PID=1 | grep -m 1 -E 'Started ringbeat(d|-sbd)' | grep ringbeat-sbd";
 
 pub(super) fn keepalived_takeover(cluster: &mut TestCluster) -> Result<()> {
     survives(cluster, &PAIR, "", "stop keepalived")
@@ -42,6 +45,7 @@ fn survives(cluster: &mut TestCluster, nodes: &[usize], flags: &str, last_step: 
     cluster.run(holder, &format!("systemd-run --collect {command}"))?;
     cluster.wait_for_command(holder, "[ -e /run/trapped ]")?;
     fail_over(cluster, nodes, holder)?;
+    cluster.wait_for_command(holder, SBD_FIRST)?;
     for node in nodes {
         cluster.wait_for_command(*node, "grep ^ended /var/lib/ringbeat/former-*.stage")?;
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringbeat_admin::error::EditError;
-use ringbeat_admin::former_engine::{DISABLE, ENABLE, TakeoverQuery};
+use ringbeat_admin::former_engine::{TakeoverQuery, disable, enable};
 use ringbeat_admin::overview::current_failures;
 use ringbeat_admin::span::Span;
 use ringbeat_core::mutation::Mutation;
@@ -108,7 +108,7 @@ impl<'a> EngineExchange<'a> {
             EngineStep::Claim(stage) => hosts.claim(stage),
             EngineStep::Suspend => {
                 say("Adopting the resources of");
-                hosts.run_all("disable the former engine", DISABLE)?;
+                hosts.run_all("disable the former engine", &disable(engine.kind(), &state.desired))?;
                 engine.suspend(hosts)
             }
             EngineStep::MarkVerified => hosts.mark_verified(),
@@ -124,7 +124,7 @@ impl<'a> EngineExchange<'a> {
             EngineStep::Resume => {
                 say("Leaving the resources to");
                 engine.resume(hosts, state)?;
-                hosts.run_all("enable the former engine", ENABLE).map(drop)
+                hosts.run_all("enable the former engine", &enable(engine.kind())).map(drop)
             }
             EngineStep::Finish(owner) => hosts.finish(owner),
         }

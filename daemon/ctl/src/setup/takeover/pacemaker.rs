@@ -326,7 +326,7 @@ fn transition(output: &str, cib: &Cib) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_admin::former_engine::{DISABLE, ENABLE, TakeoverFiles};
+    use ringbeat_admin::former_engine::{TakeoverFiles, disable, enable};
 
     use super::*;
 
@@ -362,7 +362,9 @@ mod tests {
         let prelude = TakeoverFiles::new(directory.path(), &directory.path().join("control"))
             .prelude(EngineKind::Pacemaker);
         let tools = "sync() { :; }; systemctl() { case $1 in is-enabled) false ;; is-active) [ $3 != corosync-notifyd ] ;; *) echo $* ;; esac; }";
-        let output = shell(&[&prelude, tools, DISABLE, pacemaker::START, ENABLE].join("\n"));
+        let disable = disable(EngineKind::Pacemaker, &Desired::default());
+        let output =
+            shell(&[&prelude, tools, &disable, pacemaker::START, &enable(EngineKind::Pacemaker)].join("\n"));
         assert_eq!(String::from_utf8_lossy(&output.stdout), "start corosync-qdevice\nstart pacemaker\n");
     }
 
