@@ -7,6 +7,7 @@
 pub mod descriptions;
 mod device_monitor;
 mod device_turns;
+pub mod events;
 mod failures;
 mod fencing_test;
 pub mod health;

@@ -156,6 +156,16 @@ pub fn time_of(record: &EventRecord) -> Timestamp {
     record.wall.parse().unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
+/// Fills in a new record's wall time, which it returns, and the kind and text that follow from its details.
+pub fn complete(record: &mut EventRecord, wall_ns: u64) -> Timestamp {
+    let time = Timestamp::from_nanosecond(wall_ns.into()).unwrap_or_default();
+    record.wall = format!("{time:.3}");
+    if record.kind.is_empty() {
+        record.kind = record.details.kind().to_owned();
+        record.text = record.details.text(record.node.as_deref().unwrap_or_default());
+    }
+    time
+}
 #[cfg(test)]
 mod tests {
     use super::*;

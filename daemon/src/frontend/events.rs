@@ -119,12 +119,7 @@ impl Publisher {
             Entry::Event { record, wall_ns } => (*record, wall_ns),
             Entry::Alerts(alerts) => return self.alerts.configure(alerts),
         };
-        let time = Timestamp::from_nanosecond(wall_ns.into()).unwrap_or_default();
-        record.wall = format!("{time:.3}");
-        if record.kind.is_empty() {
-            record.kind = record.details.kind().to_owned();
-            record.text = record.details.text(record.node.as_deref().unwrap_or_default());
-        }
+        let time: Timestamp = ringbeat_admin::event_log::complete(&mut record, wall_ns);
         let record = Arc::new(record);
         if self.kept.len() == self.kept_max {
             self.kept.pop_front();

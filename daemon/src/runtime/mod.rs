@@ -493,7 +493,7 @@ impl Runtime {
             Output::Watchdog(action) => return self.watchdog.carry_out(action, &mut self.events),
             Output::Told(told) => self.events.tell(&told, &self.kernel.links),
             Output::Event { event, view, stamp_ns } => {
-                self.events.tell_view(self.events.view_event(event, &view), &view, None, stamp_ns);
+                self.events.tell_view(self.events.names.view_event(event, &view), &view, None, stamp_ns);
                 let ViewEvent::Installed(before) = event else { return None };
                 self.feed_addresses(addresses::Input::Members { before, after: view.members });
                 self.events.tell_view(
