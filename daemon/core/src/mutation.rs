@@ -359,4 +359,20 @@ pub enum Mutation {
     EngineNotResumed,
     /// A peer whose ring port is blocked joins again after each reboot.
     RingBlockForgotten,
+    /// A node does not report the faults of its links.
+    LinkFaultsUnshared,
+    /// A node does not report that its disk fails.
+    DiskFaultsUnshared,
+    /// A node does not report the resources that it could not start.
+    ObstaclesUnshared,
+    /// A node never withdraws a fault of its links.
+    FaultsKept,
+    /// The full disks of any node are recorded for the first one.
+    FaultsMisattributed,
+    /// The events of checks say the opposite of their results.
+    CheckEventsInverted,
+    /// A drill passes although a service keeps exiting on the tested node.
+    DrillIgnoresExits,
+    /// A lost node's services without a gate are stored only once the configuration asks for a lease.
+    UnleasedNotAhead,
 }

@@ -15,6 +15,7 @@ use super::book::{Book, Node};
 use crate::failover::catalogue::{Catalogue, is_past};
 use crate::failover::context::NodeContext;
 use crate::failover::message::{ByResource, CLEANUPS_MAX, Cleanup, Key, Record};
+use crate::mutation::Mutation;
 use crate::policy::desired::{FENCINGS_MAX, Fence, Fencing, Memory, Moment};
 
 /// What is not written down yet.
@@ -216,9 +217,18 @@ fn failures_of(records: &BTreeMap<Key, Record>) -> ByResource {
 /// What runs on a node without a lease, though a lease is to keep it single by now.
 fn unleased_on(book: &Book, slot: u8, name: &str, catalogue: &Catalogue) -> BTreeSet<String> {
     let node = book.nodes.get(&slot);
+    let is_lost: bool = !book.view.has(slot) && node.is_some_and(|node| !node.standing.traits.is_released);
+    let awaits_fencing: bool = is_lost
+        && catalogue.desired.cluster.stonith_enabled
+        && !catalogue.is_pair
+        && book.mutation != Mutation::UnleasedNotAhead;
     let is_one = |(key, record): &(&Key, &Record)| {
+        // A change to the lease may be the last thing that these daemons commit, so for a lost node it is written ahead.
+        let may_be_leased: bool = awaits_fencing
+            && catalogue.fence(&key.resource) == Some(Fence::Required)
+            && !catalogue.is_foreign(&key.resource);
         let is_leased = catalogue.fence(&key.resource) == Some(Fence::Lease);
-        record.is_active() && record.is_unleased && is_leased
+        record.is_active() && record.is_unleased && (is_leased || may_be_leased)
     };
     let known = node.into_iter().flat_map(|node| &node.records).filter(is_one).map(|(key, _)| key.name());
     let written = catalogue.desired.notes.memory.unleased.get(name);
