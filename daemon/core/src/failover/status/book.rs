@@ -107,7 +107,7 @@ struct Report {
 /// The book.
 #[derive(Clone, Debug)]
 pub(crate) struct Book {
-    view: View,
+    pub(super) view: View,
     /// Every configured node.
     pub(crate) nodes: BTreeMap<u8, Node>,
     votes: BTreeMap<u8, u32>,
@@ -133,7 +133,7 @@ pub(crate) struct Book {
     recalled: Recalled,
     /// The last view with a majority whose reports were merged.
     pub(super) majority_view: View,
-    mutation: Mutation,
+    pub(super) mutation: Mutation,
 }
 
 impl Book {

@@ -93,6 +93,8 @@ impl ClusterStatus {
         }
         self.absent.is_outdated = true;
         self.absences.date_absences(context, &self.book, now_ns);
+        let ended: Vec<Told> = self.journal.catch_up(&self.book, |key| is_anonymous(key, context));
+        self.events.extend(ended.into_iter().map(StatusEvent::Told));
         for key in remind_targets(context, &mut self.book) {
             self.events.push_back(StatusEvent::MigrationAwaited(key));
         }
@@ -120,10 +122,8 @@ impl ClusterStatus {
     }
 
     fn take_update(&mut self, from: u8, heard: u64, update: Update, context: &NodeContext) {
-        let lone = context.catalogue.as_ref().map(|known| known.lone(&update.key.resource));
-        let is_clone: bool = lone.is_some_and(|lone| lone != Some(Role::Started));
         let routine: Option<RoutineUpdate> = self.routine(from, &update, context);
-        let told: Option<Told> = self.journal.update(from, &update, is_clone && update.key.copy.is_none());
+        let told: Option<Told> = self.journal.update(from, &update, is_anonymous(&update.key, context));
         if let Some(told) = told
             && routine.is_none()
         {
@@ -207,6 +207,7 @@ impl ClusterStatus {
             self.book.unlock(resource.as_deref(), &peer.name);
         }
         self.faults.clear();
+        self.events.push_back(StatusEvent::Told(Told::Cleaned { resource: resource.clone(), slot }));
         self.events.push_back(StatusEvent::Cleaned { resource, slot });
     }
 
@@ -226,4 +227,10 @@ impl ClusterStatus {
             self.events.push_back(StatusEvent::Told(told));
         }
     }
+}
+
+/// Whether it is an instance of a clone that has no number.
+fn is_anonymous(key: &Key, context: &NodeContext) -> bool {
+    key.copy.is_none()
+        && context.catalogue.as_ref().is_some_and(|known| known.lone(&key.resource) != Some(Role::Started))
 }
