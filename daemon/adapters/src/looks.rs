@@ -9,14 +9,17 @@ use std::collections::BTreeMap;
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::parameters::flaws;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
-use ringbeat_core::failover::inspection::{Finding, Question};
+use ringbeat_core::failover::inspection::{Finding, PATIENCE_NS, Question};
 use ringbeat_core::policy::desired::{Desired, FenceDevice};
 
-use super::descriptions::{Descriptions, Silence};
+use super::descriptions::{Description, Descriptions, Silence};
 use super::orders::agent_of;
 
 /// What the daemon itself hands to every fence agent.
 const GIVEN: [&str; 4] = ["action", "plug", "port", "nodename"];
+
+/// A node answers without the metadata that is still missing then, so that it does not count as silent.
+const METADATA_WAIT_NS: u64 = PATIENCE_NS - 700_000_000;
 
 /// One look at this node.
 struct Look {
@@ -25,6 +28,8 @@ struct Look {
     findings: Vec<Finding>,
     /// The files have been looked at.
     has_files: bool,
+    /// Until when it waits for metadata; none once that has passed.
+    until_ns: Option<u64>,
     /// Units that are asked for, by the numbers of the orders, and the resources that name them.
     units: BTreeMap<u64, String>,
 }
@@ -43,6 +48,7 @@ impl Looks {
         question: Question,
         wanted: Desired,
         descriptions: &mut Descriptions,
+        now_ns: u64,
     ) -> Vec<Order> {
         let (mut orders, mut units) = (Vec::new(), BTreeMap::new());
         let mut asked: Vec<Agent> = Vec::new();
@@ -67,7 +73,14 @@ impl Looks {
                 orders.extend(descriptions.ask_for(agent, &wanted));
             }
         }
-        self.open.push(Look { question, wanted, findings: Vec::new(), has_files: false, units });
+        self.open.push(Look {
+            question,
+            wanted,
+            findings: Vec::new(),
+            has_files: false,
+            until_ns: Some(now_ns + METADATA_WAIT_NS),
+            units,
+        });
         orders
     }
 
@@ -92,14 +105,22 @@ impl Looks {
         true
     }
 
+    /// When one of them stops waiting for metadata.
+    pub fn next_timeout(&self) -> Option<u64> {
+        self.open.iter().filter_map(|look| look.until_ns).min()
+    }
+
     /// Those that have come to their end, with all that was found.
-    pub fn ended(&mut self, descriptions: &Descriptions) -> Vec<(Question, Vec<Finding>)> {
+    pub fn ended(&mut self, descriptions: &Descriptions, now_ns: u64) -> Vec<(Question, Vec<Finding>)> {
         let mut ended = Vec::new();
         self.open.retain_mut(|look| {
+            look.until_ns = look.until_ns.filter(|until_ns| now_ns < *until_ns);
             if !look.has_files || !look.units.is_empty() {
                 return true;
             }
-            let Some(told) = by_agents(&look.wanted, descriptions) else { return true };
+            let Some(told) = by_agents(&look.wanted, descriptions, look.until_ns.is_none()) else {
+                return true;
+            };
             look.findings.extend(told);
             ended.push((look.question, std::mem::take(&mut look.findings)));
             false
@@ -109,12 +130,13 @@ impl Looks {
 }
 
 /// What agents say of their parameters; none: not all have answered.
-fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Finding>> {
+fn by_agents(wanted: &Desired, descriptions: &Descriptions, is_late: bool) -> Option<Vec<Finding>> {
+    let late: Option<Description> = is_late.then(|| Err(Silence::Failed("no answer in time".to_owned())));
     let mut findings = Vec::new();
     for resource in &wanted.resources {
         let Ok(agent @ Agent::Ocf { .. }) = agent_of(resource) else { continue };
         let named = resource.agent.as_deref().unwrap_or_default();
-        match descriptions.find_for(&agent, wanted)? {
+        match descriptions.find_for(&agent, wanted).or(late.as_ref())? {
             Ok(agent) => {
                 let parameters = text_of(&resource.parameters);
                 let flaws = flaws(agent, &parameters, &[]).into_iter();
@@ -129,7 +151,7 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
     }
     for device in &wanted.fence_devices {
         let FenceDevice { name, agent, parameters, .. } = device;
-        match descriptions.find_for(&Agent::Fence(agent.clone()), wanted)? {
+        match descriptions.find_for(&Agent::Fence(agent.clone()), wanted).or(late.as_ref())? {
             Ok(described) => {
                 let flaws = flaws(described, &text_of(parameters), &GIVEN).into_iter();
                 findings.extend(flaws.map(|flaw| error(name, flaw.what, &flaw.hint)));
@@ -211,6 +233,23 @@ mod tests {
     }
 
     #[test]
+    fn slow_metadata_is_a_warning_and_no_silence() {
+        let (mut looks, mut descriptions) = (Looks::default(), Descriptions::default());
+        let question = Question { slot: 1, number: 7 };
+        looks.begin(
+            question,
+            wanted("fence_device = [{ name = 'pdu', agent = 'fence_pdu' }]"),
+            &mut descriptions,
+            0,
+        );
+        looks.seen(question, Vec::new());
+        let ended = looks.ended(&descriptions, looks.next_timeout().expect("a deadline"));
+        assert!(
+            matches!(&ended[0].1[..], [finding] if !finding.is_error && finding.what.ends_with("no answer in time"))
+        );
+    }
+
+    #[test]
     fn a_look_ends_once_all_have_answered() {
         let (mut looks, mut descriptions) = (Looks::default(), Descriptions::default());
         let question = Question { slot: 1, number: 7 };
@@ -221,12 +260,12 @@ mod tests {
                 { name = "c", kind = "systemd", agent = "c" },
             ]
             fence_device = [{ name = "pdu", agent = "fence_pdu" }]"#;
-        let orders = looks.begin(question, wanted(text), &mut descriptions);
+        let orders = looks.begin(question, wanted(text), &mut descriptions, 0);
         let actions: Vec<&str> = orders.iter().map(|order| order.action.name()).collect();
         assert_eq!(actions, ["monitor", "meta-data", "meta-data"]);
         looks.seen(question, Vec::new());
         for order in &orders {
-            assert!(looks.ended(&descriptions).is_empty());
+            assert!(looks.ended(&descriptions, 0).is_empty());
             let is_unit = matches!(order.agent, Agent::Systemd(_));
             let is_device = matches!(order.agent, Agent::Fence(_));
             let outcome = Outcome {
@@ -246,7 +285,7 @@ mod tests {
             };
             assert!(if is_unit { looks.heard(&outcome) } else { descriptions.heard(&outcome) });
         }
-        let ended = looks.ended(&descriptions);
+        let ended = looks.ended(&descriptions, 0);
         let told: Vec<_> =
             ended[0].1.iter().map(|it| (it.is_error, it.of.as_str(), it.what.as_str())).collect();
         assert_eq!(
@@ -257,6 +296,6 @@ mod tests {
                 (false, "pdu", "its agent fence_pdu is not installed"),
             ]
         );
-        assert!(looks.ended(&descriptions).is_empty());
+        assert!(looks.ended(&descriptions, 0).is_empty());
     }
 }
