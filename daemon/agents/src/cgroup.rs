@@ -17,6 +17,7 @@
 //! A label is an extended attribute, so it cannot outlive its cgroup, and a daemon that comes back finds both.
 //! Deliberately not here: controllers (CPU, memory), which belong to whoever administers the machine.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
@@ -146,6 +147,18 @@ impl Tree {
         names.sort();
         names.dedup();
         names
+    }
+
+    /// By the id of each cgroup of a running resource: the name of that instance.
+    pub fn owners(&self) -> BTreeMap<u64, String> {
+        let mut owners: BTreeMap<u64, String> = BTreeMap::new();
+        for name in self.running() {
+            let cgroups = [true, false]
+                .into_iter()
+                .flat_map(|is_gated| Cgroup::children(&self.resource(&name, is_gated)));
+            owners.extend(cgroups.filter_map(|cgroup| cgroup.id()).map(|id| (id, name.clone())));
+        }
+        owners
     }
 
     /// Moves the processes that an agent has started to a cgroup of no resource.

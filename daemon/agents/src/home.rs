@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::cgroup::{Cgroup, KILL_PATIENCE, Tree, populated};
 use crate::orphans::Orphans;
 use crate::run::AT_WORK;
+use crate::service::rivals::CheckRivals;
 
 /// One resource's.
 pub(crate) struct Home {
@@ -21,6 +22,7 @@ pub(crate) struct Home {
     /// Whoever holds it runs the program that says whether the service is well.
     pub(crate) check: Mutex<()>,
     pub(crate) orphans: Orphans,
+    pub(crate) rivals: CheckRivals,
 }
 
 struct Places {
@@ -48,7 +50,13 @@ impl Home {
             tree.filter(|_| !is_device).and_then(|tree| tree.id_file(resource)),
             tree.and_then(|tree| tree.observer.clone()),
         );
-        Self { resource: resource.to_owned(), places, check: Mutex::new(()), orphans }
+        Self {
+            resource: resource.to_owned(),
+            places,
+            check: Mutex::new(()),
+            orphans,
+            rivals: CheckRivals::default(),
+        }
     }
 
     /// The place for one more cgroup of the resource. None where there are none.
@@ -90,7 +98,7 @@ impl Home {
             is_clear &= cgroup.clear().await;
         }
         // What could not be opened was not found.
-        is_clear && !self.places.iter().flat_map(Places::all).any(|path| populated(&path.join(name)))
+        is_clear && !self.has_processes(name)
     }
 
     /// Ends all that runs of the resource, whoever has started it. True when nothing is left.
@@ -108,6 +116,11 @@ impl Home {
         for cgroup in self.places.iter().flat_map(Places::all).flat_map(|path| Cgroup::children(path)) {
             let _ = cgroup.kill();
         }
+    }
+
+    /// Whether a process is in the cgroups of this name.
+    pub(crate) fn has_processes(&self, name: &str) -> bool {
+        self.places.iter().flat_map(Places::all).any(|path| populated(&path.join(name)))
     }
 
     /// Whether no process of the resource is left.

@@ -24,6 +24,7 @@ mod dispatch;
 mod foreign;
 mod home;
 mod kill_fallback;
+pub mod listeners;
 pub mod metadata;
 mod order;
 mod orphans;
@@ -62,7 +63,7 @@ pub use self::process::Exit;
 pub use self::reload_signal::send_reload_signal;
 pub use self::run::OUTPUT_MAX;
 pub use self::script::Script;
-pub use self::service::account::check_account;
+pub use self::service::account::{check_access, check_account};
 pub use self::service::{Backoff, Care, Limit, Service};
 pub use crate::sys::spawn::remember_limits;
 

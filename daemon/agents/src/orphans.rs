@@ -17,7 +17,7 @@ use std::{fmt, fs, io};
 use tokio::time::{Instant, sleep};
 
 use crate::cgroup::Cgroup;
-use crate::sock_diag::{MESSAGE, Socket, destroy, dump, field};
+use crate::sock_diag::{Socket, cgroup_of, destroy, dump, field};
 
 /// Lives of one service that are remembered; each has a cgroup of its own.
 const LIVES_MAX: usize = 256;
@@ -27,8 +27,6 @@ const LOOK: Duration = Duration::from_millis(2);
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// `INET_DIAG_CGROUP_ID` of linux/inet_diag.h.
-const CGROUP_ID: u16 = 21;
 /// The states of a closed socket: `FIN_WAIT1`, `FIN_WAIT2`, `LAST_ACK`, `CLOSING`.
 const CLOSED: u32 = 1 << 4 | 1 << 5 | 1 << 9 | 1 << 11;
 
@@ -148,12 +146,4 @@ fn closed_in(cgroups: &VecDeque<u64>) -> io::Result<Vec<Socket>> {
         }
     })?;
     Ok(found)
-}
-
-fn cgroup_of(message: &[u8]) -> Option<u64> {
-    let mut at = MESSAGE;
-    while u16::from_ne_bytes(field(message, at + 2)?) != CGROUP_ID {
-        at += usize::from(u16::from_ne_bytes(field(message, at)?)).max(1).next_multiple_of(4);
-    }
-    field(message, at + 4).map(u64::from_ne_bytes)
 }

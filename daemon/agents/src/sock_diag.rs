@@ -14,7 +14,9 @@ const DESTROY: u16 = 21;
 const CONNECTED: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
 /// Bytes of `inet_diag_sockid` and `inet_diag_msg`.
 const ID: usize = 48;
-pub(crate) const MESSAGE: usize = 72;
+const MESSAGE: usize = 72;
+/// `INET_DIAG_CGROUP_ID` of linux/inet_diag.h.
+const CGROUP_ID: u16 = 21;
 /// The largest datagram that the kernel makes of a dump.
 const DATAGRAM_BYTES: usize = 32 * 1024;
 
@@ -62,7 +64,7 @@ fn local_filter(locals: &[IpAddr]) -> Vec<u8> {
     [&(code.len() as u16 + 4).to_ne_bytes()[..], &BYTECODE.to_ne_bytes(), &code].concat()
 }
 
-fn endpoint(message: &[u8], port_at: usize, address_at: usize) -> Option<SocketAddr> {
+pub(crate) fn endpoint(message: &[u8], port_at: usize, address_at: usize) -> Option<SocketAddr> {
     let address = match i32::from(*message.first()?) {
         libc::AF_INET => IpAddr::from(field::<4>(message, address_at)?),
         _ => IpAddr::from(field::<16>(message, address_at)?).to_canonical(),
@@ -71,28 +73,39 @@ fn endpoint(message: &[u8], port_at: usize, address_at: usize) -> Option<SocketA
 }
 
 /// Calls `take` with the `inet_diag_msg` of each socket in one of the `states`, a bit for each.
-pub(crate) fn dump(states: u32, filter: &[u8], mut take: impl FnMut(&[u8])) -> io::Result<()> {
-    [libc::AF_INET as u8, libc::AF_INET6 as u8]
-        .into_iter()
-        .try_for_each(|family| ask(BY_FAMILY, libc::NLM_F_DUMP, states, (family, [0; ID]), filter, &mut take))
+pub(crate) fn dump(states: u32, filter: &[u8], take: impl FnMut(&[u8])) -> io::Result<()> {
+    dump_protocol(libc::IPPROTO_TCP, states, filter, take)
+}
+
+/// The same for TCP or UDP.
+pub(crate) fn dump_protocol(
+    protocol: i32,
+    states: u32,
+    filter: &[u8],
+    mut take: impl FnMut(&[u8]),
+) -> io::Result<()> {
+    [libc::AF_INET as u8, libc::AF_INET6 as u8].into_iter().try_for_each(|family| {
+        ask(BY_FAMILY, libc::NLM_F_DUMP, protocol, states, (family, [0; ID]), filter, &mut take)
+    })
 }
 
 /// Aborts a connection.
 pub(crate) fn destroy(socket: Socket) -> io::Result<()> {
-    ask(DESTROY, libc::NLM_F_ACK, u32::MAX, socket, &[], |_| {})
+    ask(DESTROY, libc::NLM_F_ACK, libc::IPPROTO_TCP, u32::MAX, socket, &[], |_| {})
 }
 
 /// One `inet_diag_req_v2`; `take` gets each `inet_diag_msg` of the answer. The kernel answers within the calls.
 fn ask(
     kind: u16,
     flags: i32,
+    protocol: i32,
     states: u32,
     (family, id): Socket,
     filter: &[u8],
     mut take: impl FnMut(&[u8]),
 ) -> io::Result<()> {
     let line = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?;
-    let body = [&[family, libc::IPPROTO_TCP as u8, 0, 0][..], &states.to_ne_bytes(), &id, filter].concat();
+    let body = [&[family, protocol as u8, 0, 0][..], &states.to_ne_bytes(), &id, filter].concat();
     let mut header = NetlinkHeader::default();
     (header.message_type, header.flags) = (kind, (libc::NLM_F_REQUEST | flags) as u16);
     let mut request = [vec![0; header.buffer_len()], body].concat();
@@ -120,6 +133,19 @@ pub(crate) fn field<const BYTES: usize>(bytes: &[u8], at: usize) -> Option<[u8; 
     bytes.get(at..)?.first_chunk().copied()
 }
 
+/// The value of an attribute behind an `inet_diag_msg`.
+pub(crate) fn attribute<const BYTES: usize>(message: &[u8], kind: u16) -> Option<[u8; BYTES]> {
+    let mut at: usize = MESSAGE;
+    while u16::from_ne_bytes(field(message, at + 2)?) != kind {
+        at += usize::from(u16::from_ne_bytes(field(message, at)?)).max(1).next_multiple_of(4);
+    }
+    field(message, at + 4)
+}
+
+/// The cgroup in which a socket was made.
+pub(crate) fn cgroup_of(message: &[u8]) -> Option<u64> {
+    attribute(message, CGROUP_ID).map(u64::from_ne_bytes)
+}
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};

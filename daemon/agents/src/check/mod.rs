@@ -137,7 +137,7 @@ fn is_absence(error: &io::Error) -> bool {
 
 /// The number that a pid file begins with. Who may write there could put a pipe in its place, which would hold this thread
 /// up, or a link to a device: a watchdog is armed by whoever opens it. So it is looked at first, and that very file is opened.
-fn number_in(pid_file: &Path) -> io::Result<i32> {
+pub(crate) fn number_in(pid_file: &Path) -> io::Result<i32> {
     let found = File::options().read(true).custom_flags(libc::O_PATH).open(pid_file)?;
     if !found.metadata()?.is_file() {
         return Err(io::Error::other("the pid file is not a regular file"));

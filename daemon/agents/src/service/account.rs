@@ -4,6 +4,8 @@
 //! cluster should not need one to come up. Numbers work for everybody.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use crate::sys::spawn::Identity;
 
@@ -24,6 +26,34 @@ pub(crate) fn find(user: Option<&str>, group: Option<&str>) -> Result<Option<Ide
 /// Which of them is missing.
 pub fn check_account(user: Option<&str>, group: Option<&str>) -> Result<(), String> {
     find(user, group).map(drop)
+}
+
+/// Whether this user and group may execute a program. A path with an access control list passes.
+///
+/// # Errors
+/// The part of the path whose mode forbids it.
+pub fn check_access(user: Option<&str>, group: Option<&str>, path: &Path) -> Result<(), String> {
+    let Some(identity) = find(user, group)?.filter(|identity| identity.user != 0) else { return Ok(()) };
+    for part in path.ancestors() {
+        let Ok(found) = fs::metadata(part) else { continue };
+        let is_in_group: bool = found.gid() == identity.group || identity.groups.contains(&found.gid());
+        let execute_bit: u32 = if found.uid() == identity.user {
+            0o100
+        } else if is_in_group {
+            0o010
+        } else {
+            0o001
+        };
+        let has_list = || rustix::fs::getxattr(part, "system.posix_acl_access", &mut [0u8; 0]).is_ok();
+        if found.mode() & execute_bit == 0 && !has_list() {
+            return Err(format!(
+                "the user {} has no execute permission for {}",
+                user.unwrap_or_default(),
+                part.display()
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn find_in(users: &str, groups: &str, user: Option<&str>, group: Option<&str>) -> Result<Identity, String> {

@@ -37,6 +37,7 @@ const NEVER: Duration = Duration::from_secs(1 << 30);
 const STARTED_AFTER: Duration = Duration::from_secs(1);
 /// A restart that hangs until its timeout counts as so many failed attempts, because it takes far longer than one that exits.
 const HANG_WEIGHT: u32 = 3;
+const DAEMONISED: &str = " and left processes behind (the command must stay in the foreground)";
 
 /// What somebody wants of the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -497,6 +498,7 @@ impl Task {
         let cgroup = self.home.room(CGROUP, self.is_gated)?.map(Cgroup::make).transpose()?;
         let cgroup = cgroup.map(|(cgroup, _)| cgroup);
         cgroup.iter().filter(|_| self.is_gated).for_each(|cgroup| self.home.orphans.note(cgroup));
+        self.home.rivals.record(self.service.check.as_ref(), self.deaths).await;
         let (pipe, output) = log::pipe()?;
         let input = std::fs::File::open("/dev/null")?;
         let program = command.program([input.into(), output.try_clone()?, output], cgroup.as_ref())?;
@@ -611,7 +613,11 @@ impl Task {
     }
 
     fn died(&mut self, pid: i32, exit: Exit, wish: Wish) {
-        self.died_of(pid, exit, exit.to_string(), wish);
+        let is_daemonising: bool =
+            exit == Exit::Exited(0) && Instant::now() < self.stable_at() && self.home.has_processes(CGROUP);
+        let hint: &str = if is_daemonising { DAEMONISED } else { "" };
+        let why: String = self.home.rivals.explain(format!("{exit}{hint}"), self.service.check.as_ref());
+        self.died_of(pid, exit, why, wish);
     }
 
     fn died_of(&mut self, pid: i32, exit: Exit, why: String, wish: Wish) {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::Service;
+use super::rivals::ANSWERED_BY_OTHER;
 use crate::agent::last_line;
 use crate::check::{Check, Seen};
 use crate::home::Home;
@@ -46,6 +47,9 @@ async fn unnamed(
     is_gated: bool,
     timeout: Duration,
 ) -> Seen {
+    if home.rivals.remain(check).await {
+        return Seen { code: Code::Generic, reason: ANSWERED_BY_OTHER.to_owned(), reached: Vec::new() };
+    }
     let Check::Program(arguments) = check else { return check.look(timeout).await };
     let timeout = service.check_patience / 2;
     let (code, reason) = match ask(arguments, service, home, is_gated, timeout).await {

@@ -21,6 +21,7 @@ mod health;
 pub(crate) mod keeper;
 mod log;
 mod look;
+pub(crate) mod rivals;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
