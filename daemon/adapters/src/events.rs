@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
-use ringbeat_control::{Event, EventRecord, Evidence, LinkUpCause, ViewReport, incarnation_text};
+use ringbeat_control::{
+    Event, EventRecord, Evidence, LinkUpCause, ScriptEvent, ViewReport, incarnation_text,
+};
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::failover::{self, Key};
 use ringbeat_core::membership::choice::bits;
@@ -78,6 +80,19 @@ impl EventNames {
         let node = |slot: Option<u8>| slot.map(|slot| self.name_of(slot));
         let (slot, key, event): (u8, Option<Key>, Event) = match told {
             failover::Told::Coordinates { .. } | failover::Told::Planned { .. } => return None,
+            failover::Told::Cleaned { resource, slot } => {
+                let text: String = format!(
+                    "the failures of {} on {} were cleaned up",
+                    resource.as_deref().unwrap_or("all resources"),
+                    node(slot).as_deref().unwrap_or("all nodes")
+                );
+                return Some(EventRecord {
+                    kind: ScriptEvent::Cleanup.kind().name.to_owned(),
+                    resource,
+                    text: Some(text),
+                    ..self.record(slot, Event::Unknown, stamp_ns)
+                });
+            }
             failover::Told::Nowhere { resource, reason } => {
                 return Some(EventRecord {
                     resource: Some(resource),

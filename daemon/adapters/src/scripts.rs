@@ -1,6 +1,6 @@
 //! The events of tracks and notify scripts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::ScriptEvent;
 use ringbeat_core::node::controller::Controller;
@@ -53,4 +53,19 @@ pub(crate) fn track_notices(
         Some(ScriptNotice { event, slot, resource: None, text })
     });
     notices.collect()
+}
+
+/// The changes between two reports of a node's failing ping checks.
+pub(crate) fn ping_notices(
+    (slot, node): (u8, &str),
+    before: &BTreeSet<String>,
+    after: &BTreeSet<String>,
+) -> Vec<ScriptNotice> {
+    let failed = after.difference(before).map(|name| {
+        (ScriptEvent::PingFailed, format!("ping check {name} fails on {node}: no address answers"))
+    });
+    let passed = before
+        .difference(after)
+        .map(|name| (ScriptEvent::PingPassed, format!("ping check {name} no longer fails on {node}")));
+    failed.chain(passed).map(|(event, text)| ScriptNotice { event, slot, resource: None, text }).collect()
 }

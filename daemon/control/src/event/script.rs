@@ -20,12 +20,21 @@ pub enum ScriptEvent {
     TrialAction,
     /// In a trial, the other engine moved resources.
     TrialMove,
+    /// A `[[reach]]` reaches no address from a node.
+    PingFailed,
+    /// It reaches one again, or was removed.
+    PingPassed,
+    /// Failures were cleaned up.
+    Cleanup,
 }
 
 impl ScriptEvent {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 9] = [
+        Self::Cleanup,
         Self::TrackFailed,
         Self::TrackPassed,
+        Self::PingFailed,
+        Self::PingPassed,
         Self::NotifyDone,
         Self::NotifyFailed,
         Self::TrialAction,
@@ -45,6 +54,14 @@ impl ScriptEvent {
                 ("track_failed", Warning, "A `[[track]]` fails on a node.", "Run its command there.")
             }
             Self::TrackPassed => ("track_passed", Info, "It passes again.", ""),
+            Self::PingFailed => (
+                "ping_failed",
+                Warning,
+                "A `[[reach]]` reaches no address from a node.",
+                "Check that node's network.",
+            ),
+            Self::PingPassed => ("ping_passed", Info, "It reaches one again, or was removed.", ""),
+            Self::Cleanup => ("cleanup", Info, "Failures were cleaned up, by a command or for a retry.", ""),
             Self::NotifyDone => ("notify_done", Info, "A notify script on this node succeeded.", ""),
             Self::NotifyFailed => {
                 ("notify_failed", Warning, "It failed, and is not retried.", "Fix it, and run it by hand.")

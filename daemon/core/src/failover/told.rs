@@ -20,6 +20,13 @@ pub enum Told {
         /// What could not be done as it is wanted, and why.
         remarks: Vec<String>,
     },
+    /// Failures were cleaned up, by a command or by the cluster.
+    Cleaned {
+        /// None for all resources.
+        resource: Option<String>,
+        /// None for all nodes.
+        slot: Option<u8>,
+    },
     /// A resource has no place in the plan.
     Nowhere {
         /// Which.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::failover::{Ended, Key, Version};
 use crate::limits::STATE_TEXT_MAX;
 use crate::node::admin::Requester;
-use crate::policy::desired::{Desired, Memory, Notes, OperationKind, StoredOperation};
+use crate::policy::desired::{Desired, Memory, Notes, OperationKind, OperationPhase, StoredOperation};
 use crate::policy::status::HardError;
 use crate::state::Standing;
 
@@ -208,19 +208,11 @@ impl Ledger {
             notes.memory = Memory::clone(memory);
             names.push("fail counts and fencing history".to_owned());
         }
+        let mut phases: Vec<String> = Vec::new();
         if let Some((operations, _)) = &self.operations {
-            names.extend(operations.iter().filter(|it| !notes.operations.contains(it)).map(
-                |it| match &it.kind {
-                    OperationKind::StopCluster if it.phase.holds() => "the stop of all resources".to_owned(),
-                    OperationKind::StopCluster => "the end of the cluster stop".to_owned(),
-                    OperationKind::DrillMove(_) | OperationKind::DrillFencing => {
-                        "the next phase of a drill".to_owned()
-                    }
-                    OperationKind::RestartResource(name) => {
-                        format!("the next phase of the restart of {name}")
-                    }
-                },
-            ));
+            phases.extend(
+                operations.iter().filter(|operation| !notes.operations.contains(operation)).map(phase_reason),
+            );
             notes.operations.clone_from(operations);
         }
         if self.is_empty() {
@@ -228,7 +220,10 @@ impl Ledger {
         }
         let (author, reason) =
             self.operations.as_ref().and_then(|it| it.1.clone()).map(|it| (it.author, it.reason)).unzip();
-        let mut reason = reason.unwrap_or_else(|| format!("persisted: {}", names.join(", ")));
+        if !names.is_empty() || phases.is_empty() {
+            phases.push(format!("persisted: {}", names.join(", ")));
+        }
+        let mut reason = reason.unwrap_or_else(|| phases.join("; "));
         reason.truncate(reason.floor_char_boundary(STATE_TEXT_MAX));
         self.stage = Stage::Proposed;
         Some(Proposal { from, notes, reason, author })
@@ -241,5 +236,24 @@ impl Ledger {
             Stage::Answered(at_ns) => Some(at_ns),
         };
         next.filter(|_| !self.is_empty()).or_else(|| (!self.held.is_empty()).then_some(now_ns + POLL_NS))
+    }
+}
+
+/// `why` shows it as the cause of the actions in that phase.
+fn phase_reason(operation: &StoredOperation) -> String {
+    let node: &str = operation.node.as_deref().unwrap_or_default();
+    match &operation.kind {
+        OperationKind::StopCluster if operation.phase.holds() => {
+            "the cluster stop stops all resources".to_owned()
+        }
+        OperationKind::StopCluster => "the end of the cluster stop".to_owned(),
+        OperationKind::DrillMove(name) if operation.phase <= OperationPhase::Stopping => {
+            format!("a drill moves {name} to {node}")
+        }
+        OperationKind::DrillMove(name) => {
+            format!("a drill has tested {name} on {node}, and restores the placement")
+        }
+        OperationKind::DrillFencing => format!("a drill tests the fencing of {node}"),
+        OperationKind::RestartResource(name) => format!("the restart of {name}"),
     }
 }

@@ -554,6 +554,16 @@ impl Controller {
         }
     }
 
+    /// A service has exited. A restart in place raises no fail count, and must fail a drill all the same.
+    pub fn note_exit(&mut self, resource: &str) {
+        if let Some(drill) = self.admin.drill_under_test()
+            && drill.homes.contains_key(resource)
+            && self.mutation != Mutation::DrillIgnoresExits
+        {
+            self.admin.crashed_drill = Some(drill.id);
+        }
+    }
+
     fn run_notifications(&mut self) {
         let (now_ns, moment) = (self.now_ns, Moment(self.wall_ms() / 1000));
         self.notifications.update(&NodeFacts {
@@ -570,7 +580,9 @@ impl Controller {
             self.publish(change);
         }
         let scripts = self.admin.drill_under_test().and_then(|drill| {
-            if self.claims.is_refused(&drill.homes.keys().cloned().collect()) {
+            if self.admin.crashed_drill == Some(drill.id)
+                || self.claims.is_refused(&drill.homes.keys().cloned().collect())
+            {
                 Some(DrillScripts::Failed)
             } else {
                 self.notifications.drill_result(&drill.running)
