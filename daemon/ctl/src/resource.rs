@@ -180,7 +180,7 @@ pub(crate) struct SetCase {
     name: String,
     /// Parameters, meta.KEY=VALUE, clone.KEY=VALUE, utilization.KEY=VALUE.
     #[arg(value_name = "KEY=VALUE")]
-    #[arg(required_unless_present_any = ["operations", "removed_operations", "is_cloned", "promotable"])]
+    #[arg(required_unless_present_any = ["operations", "removed_operations", "is_cloned", "promotable", "command"])]
     settings: Vec<Setting>,
     /// Change or add an operation, as in monitor:interval=10s,timeout=20s.
     #[arg(long = "op", value_name = "ACTION:…")]
@@ -196,6 +196,9 @@ pub(crate) struct SetCase {
     promotable: bool,
     #[command(flatten)]
     manner: Manner,
+    /// For a service: the new executable and its arguments.
+    #[arg(last = true, value_name = "ARG")]
+    command: Vec<String>,
 }
 
 /// Does what is asked for.
@@ -327,7 +330,15 @@ fn add(cluster: Cluster<'_>, case: &AddCase) -> Result<Exit, Failure> {
 }
 
 fn set(cluster: Cluster<'_>, case: &SetCase) -> Result<Exit, Failure> {
-    let (name, settings) = (&case.name, with_promotable(&case.settings, case.promotable));
+    let name: &String = &case.name;
+    let mut settings: Vec<Setting> = with_promotable(&case.settings, case.promotable);
+    // `--` may also just end the options.
+    if let Ok(more) = case.command.iter().map(|word| word.parse()).collect::<Result<Vec<Setting>, String>>() {
+        settings.extend(more);
+    } else {
+        let value: String = toml::Value::from(case.command.clone()).to_string();
+        settings.push(Setting { table: "parameters", key: "command".to_owned(), value: Some(value) });
+    }
     let mut keys: Vec<&str> = settings.iter().map(|setting| setting.key.as_str()).collect();
     keys.extend((!case.operations.is_empty() || !case.removed_operations.is_empty()).then_some("operations"));
     keys.extend(case.is_cloned.then_some("clone"));

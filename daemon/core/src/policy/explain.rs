@@ -1,6 +1,6 @@
 //! Why a resource is where it is: its scores on each node, and where they come from.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
 use super::course::Course;
@@ -134,16 +134,17 @@ impl Board<'_> {
         if !is_by_score || found.scores[from] >= found.scores[to] {
             return None;
         }
+        let check: Option<String> = self.failing_check(unit, from, to);
         let mut gains: Vec<(Cause, i64)> = Vec::new();
         for entry in &found.ledger {
             let gain = match entry.host {
                 // A ban outweighs any preference.
                 Some(host) if host == from && entry.score.is_never() => {
-                    return Some(format!(
-                        "cannot stay on {} ({})",
-                        self.hosts[from].name,
-                        self.cause_on(entry.cause, from)
-                    ));
+                    let cause: String = match (entry.cause, check) {
+                        (Cause::Follows(_) | Cause::Leads(_), Some(check)) => check,
+                        (cause, _) => self.cause_on(cause, from),
+                    };
+                    return Some(format!("cannot stay on {} ({cause})", self.hosts[from].name));
                 }
                 Some(host) if host == from => -i64::from(entry.score.value()),
                 Some(host) if host == to => i64::from(entry.score.value()),
@@ -155,7 +156,45 @@ impl Board<'_> {
             }
         }
         let (cause, _) = gains.into_iter().filter(|(_, gain)| *gain > 0).max_by_key(|(_, gain)| *gain)?;
-        Some(format!("higher score ({})", self.cause_on(cause, from)))
+        Some(format!("higher score ({})", check.unwrap_or_else(|| self.cause_on(cause, from))))
+    }
+
+    /// A check that fails on the source of a move and not on its destination, with the location that reads it. That location may
+    /// be one of the resources that the unit runs with. None if another location forces the move.
+    fn failing_check(&self, unit: UnitId, from: HostId, to: HostId) -> Option<String> {
+        if !self.hosts[from].attributes.values().any(|value| value == "0") {
+            return None;
+        }
+        let mut seen: BTreeSet<UnitId> = BTreeSet::new();
+        let mut open: Vec<UnitId> = vec![unit];
+        let mut found: Option<String> = None;
+        while let Some(unit) = open.pop() {
+            if !seen.insert(unit) {
+                continue;
+            }
+            open.extend(self.units[unit].parent);
+            for entry in &self.units[unit].ledger {
+                match entry.cause {
+                    Cause::Follows(bond) | Cause::Leads(bond) => {
+                        open.extend([self.bonds[bond].leader, self.bonds[bond].follower])
+                    }
+                    cause => {
+                        let repels: bool = entry.host == Some(from) && entry.score < Score::ZERO;
+                        let attracts: bool = entry.host == Some(to) && entry.score > Score::ZERO;
+                        if !repels && !attracts {
+                            continue;
+                        }
+                        let text: String = self.cause_on(cause, from);
+                        if text != self.cause_text(cause) && text != self.cause_on(cause, to) {
+                            found = Some(text);
+                        } else if entry.score.is_never() || entry.score.is_always() {
+                            return None;
+                        }
+                    }
+                }
+            }
+        }
+        found
     }
 
     /// The resource that a unit has to run with.
@@ -193,8 +232,9 @@ impl Board<'_> {
     fn cause_on(&self, cause: Cause, host: HostId) -> String {
         let text = self.cause_text(cause);
         let Cause::Location(number) = cause else { return text };
-        let read =
-            self.desired.locations[number].rule.as_ref().map(|rule| rule.attributes()).unwrap_or_default();
+        let Some(rule) = &self.desired.locations[number].rule else { return text };
+        let mut read: Vec<&str> = rule.attributes();
+        read.extend(rule.score_attribute.as_deref());
         let tracks = self.desired.tracks.iter().map(|it| ("track", it.name.as_str()));
         let mut checks = tracks.chain(self.desired.reaches.iter().map(|it| ("ping check", it.name.as_str())));
         let fails = |name: &str| self.hosts[host].attributes.get(name).is_some_and(|value| value == "0");

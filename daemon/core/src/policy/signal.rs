@@ -32,7 +32,7 @@ pub enum NodeSignal {
     RoutingError { resource: String, error: String },
     /// A notify script for MASTER may end, or may have ended, after that of the next holder.
     LateMaster { resource: String },
-    /// The notify scripts of a drill's step have not all succeeded, or its claims fail.
+    /// The notify scripts of a drill's step have not all succeeded, its claims fail, or one of its services has exited.
     DrillScripts(DrillScripts),
     /// An operation has reached a phase that no majority could store. `unstopped` has a bit for each slot.
     Operation { id: u64, phase: OperationPhase, unstopped: u64 },

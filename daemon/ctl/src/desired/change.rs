@@ -23,7 +23,7 @@ use ringbeat_admin::view::ClusterView;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::text::printable;
-use ringbeat_control::{ClientError, FailedAction, InspectionReport, REQUEST_BYTES_MAX, code};
+use ringbeat_control::{ClientError, ErrorReply, FailedAction, InspectionReport, REQUEST_BYTES_MAX, code};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
@@ -60,7 +60,7 @@ pub(crate) struct Manner {
     /// Dry run: show the change and the actions that it would cause.
     #[arg(long)]
     pub(crate) check: bool,
-    /// Apply even if validation fails on a node, or the file is empty or has a FILL IN or a hidden value.
+    /// Apply the change even if a check of it fails.
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask before running resources are removed.
@@ -213,7 +213,18 @@ impl Change<'_> {
     /// Replaces the given text and version, and prints nothing.
     pub(crate) fn replace_version(&self, base: (&str, Option<&str>), text: &str) -> Result<Applied, Failure> {
         let kept = replacement::keep_state(base.0, text).map_err(invalid(NAME))?;
-        let proposed = self.propose(base, kept.as_deref().unwrap_or(text), true);
+        let after: &str = kept.as_deref().unwrap_or(text);
+        let proposed = self.propose(base, after, true).or_else(|failure| {
+            // Configuration management applies the same file on all nodes at once.
+            match self.cluster.client().map(|mut client| client.state(None)) {
+                Ok(Ok(now))
+                    if !self.manner.check && base.0 != after && now.value.as_deref() == Some(after) =>
+                {
+                    Ok(Applied::new(now.version, (after, after), None))
+                }
+                _ => Err(failure),
+            }
+        });
         let mut applied = proposed.map_err(|failure| self.explained(failure))?;
         applied.remarks.extend(kept.iter().flat_map(|kept| replacement::lifted_bans(text, kept)));
         Ok(applied)
@@ -269,7 +280,7 @@ impl Change<'_> {
         let status = if before == after { None } else { self.status_after(&former, &mut planned)? };
         let outlook = status.as_ref().map(|status| Outlook::new(&planned, status));
         let mut applied = Applied::new(None, (before, after), outlook);
-        applied.remarks = self.inspect(&former, &desired, is_whole)?;
+        applied.remarks = self.inspect(&former, &desired, is_whole, status.as_ref())?;
         applied.remarks.extend(shared_outlets(&former, &desired, &self.cluster.nodes()?));
         if is_whole {
             applied.remarks.extend(replacement::remarks(&former, &desired));
@@ -308,7 +319,13 @@ impl Change<'_> {
     }
 
     /// Asks all nodes whether they can run the new configuration.
-    fn inspect(&self, before: &Desired, after: &Desired, is_whole: bool) -> Result<Vec<Remark>, Failure> {
+    fn inspect(
+        &self,
+        before: &Desired,
+        after: &Desired,
+        is_whole: bool,
+        status: Option<&Status>,
+    ) -> Result<Vec<Remark>, Failure> {
         let request = inspection::request(before, after, is_whole).map_err(|error| Failure::Wish {
             what: format!("cannot validate the change on the nodes: {error}"),
             help: "add --force to skip the validation".to_owned(),
@@ -332,7 +349,20 @@ impl Change<'_> {
             answer = self.cluster.client()?.inspect(&request);
         }
         match answer {
-            Ok(report) => Ok(inspection::remarks(report, before, after)),
+            Ok(report)
+                if are_all_away(&report)
+                    && inspection::needs_upgraded_nodes(before, after)
+                    && !self.manner.force
+                    && !self.manner.check =>
+            {
+                let text: &str =
+                    "no quorum, so nothing was changed; `ringbeat mon -1` shows the missing nodes";
+                Err(ClientError::Refused(ErrorReply::new(code::WRONG_STATE, text)).into())
+            }
+            Ok(mut report) => {
+                inspection::excuse_unprepared(&mut report, after, status);
+                Ok(inspection::remarks(report, before, after))
+            }
             Err(ClientError::Refused(reply)) if reply.code != code::DENIED => Ok(vec![Remark {
                 what: format!("the change was not validated: {}", reply.message),
                 hint: "check the result with `ringbeat resources`".to_owned(),

@@ -127,7 +127,11 @@ impl SetupPlan {
             links: (0..).zip(links).map(link_plan).collect(),
             key_from: None,
             files: Vec::new(),
-            notes: notes(nodes.len(), links.len(), options.two_node).into_iter().map(str::to_owned).collect(),
+            notes: notes(nodes.len(), links.len(), options.two_node)
+                .into_iter()
+                .map(str::to_owned)
+                .chain(name_note(&options.name, nodes))
+                .collect(),
             timeout: timeout.unwrap_or(options.asked_timeout()),
             config,
         }
@@ -208,4 +212,20 @@ fn notes(nodes: usize, links: usize, two_node: bool) -> Vec<&'static str> {
         ),
     ];
     notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect()
+}
+
+/// `cluster setup n1 n2 n3` is a cluster of two nodes.
+fn name_note(cluster: &str, nodes: &[NodeFacts]) -> Option<String> {
+    let stem = |name: &str| {
+        name.split('.').next().unwrap_or(name).trim_end_matches(|last: char| last.is_ascii_digit()).to_owned()
+    };
+    let own: String = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let is_like_node: bool =
+        stem(cluster) != cluster && nodes.iter().any(|node| stem(&node.name) == stem(cluster));
+    let is_host: bool = is_like_node || own.split('.').next() == Some(cluster);
+    (is_host && nodes.iter().all(|node| node.name != cluster)).then(|| {
+        format!(
+            "{cluster} is taken as the cluster's name, not as a node; the first argument names the cluster"
+        )
+    })
 }

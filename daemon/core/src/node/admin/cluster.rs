@@ -95,6 +95,8 @@ pub struct AdminMachine {
     overruled: OverruledDrills,
     /// The step of a drill whose command has been interrupted.
     aborted_drill: Option<u64>,
+    /// The step of a drill in which a service has exited on this node.
+    pub(crate) crashed_drill: Option<u64>,
     clocks: BTreeMap<(u64, OperationPhase), PhaseClock>,
     check_at_ns: Option<u64>,
     start_id: Option<u64>,

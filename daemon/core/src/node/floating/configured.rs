@@ -157,6 +157,7 @@ impl ConfiguredList {
         host: &mut impl Host,
     ) -> Result<u32, String> {
         host.check_prefix(record.address, &record.interface)?;
+        host.check_family(record.address.addr(), &record.interface)?;
         let fail = |why: &str| format!("{}: {why}", record.interface);
         if self.is_witness {
             return Err(fail("a witness holds no floating IPs"));

@@ -67,6 +67,12 @@ pub trait Host {
     /// # Errors
     /// It is a subnet on the loopback interface.
     fn check_prefix(&self, address: IpNet, interface: &str) -> Result<(), String>;
+
+    /// Refuses an address whose family is switched off on the interface.
+    ///
+    /// # Errors
+    /// Why it is off.
+    fn check_family(&self, address: IpAddr, interface: &str) -> Result<(), String>;
     /// Whether the address is behind the gate of an `[[address]]`, or is about to be.
     fn is_listed(&self, address: IpAddr) -> bool;
     /// What else the address is, if it cannot be that of a resource.

@@ -15,7 +15,7 @@ pub const NODE_ADDRESSES_MAX: usize = 1024;
 const _: () = assert!(super::RESOURCES_MAX <= ringbeat_common::limits::DESIRED_MAX);
 
 /// All that an address can be told.
-const ADDRESS: [&str; 15] = [
+pub const ADDRESS: [&str; 15] = [
     "address",
     "interface",
     "label",

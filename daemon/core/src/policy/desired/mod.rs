@@ -39,7 +39,7 @@ use serde::{Deserialize, Serialize};
 
 pub use address::{VIRTUAL_MACS_MAX, is_link_local};
 pub use alert::{ALERTS_MAX, Alert, AlertClass, RECIPIENTS_MAX};
-pub use built_in::{NODE_ADDRESSES_MAX, SERVICE_PARAMETERS};
+pub use built_in::{ADDRESS as ADDRESS_PARAMETERS, NODE_ADDRESSES_MAX, SERVICE_PARAMETERS};
 pub use check::{
     CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Fault, MEMBERS_MAX, NAME_BYTES_MAX, OPERATIONS_MAX,
     RESOURCES_MAX, RULE_DEPTH_MAX, VALUE_BYTES_MAX, VALUES_MAX,

@@ -145,6 +145,20 @@ pub(super) fn problem(
     })
 }
 
+/// Refuses a former member that has quorum, as in a copy of this cluster.
+pub(super) fn check_idle(shell: &mut NodeShell) -> Result<(), SetupError> {
+    if query::<QuorumReport>(shell, "quorum")?.is_ok_and(|quorum| quorum.quorate) {
+        let message: String =
+            format!("{}: this former member has quorum, and may run resources", shell.target);
+        return Err(SetupError::new(
+            ErrorKind::Refused,
+            message,
+            "check `ringbeat mon -1` there, stop its ringbeatd, and repeat this command",
+        ));
+    }
+    Ok(())
+}
+
 /// Shuts a node down cleanly, which moves its resources.
 pub(super) fn stop(shell: &mut NodeShell) -> Result<(), SetupError> {
     let task = "stop ringbeatd";

@@ -58,6 +58,8 @@ struct Newcomer {
     text: String,
     /// It was removed from this cluster, and still has its state from then.
     is_returning: bool,
+    /// It was off during its removal, and still has its file.
+    is_unretired: bool,
 }
 
 /// A change that has passed all checks.
@@ -150,14 +152,25 @@ impl NodeChange {
         let newcomers =
             shells.into_iter().zip(machines).zip(&edit.add).map(|((mut shell, mut facts), entry)| {
                 facts.key = files::read(&mut shell, &key_path)?;
-                let is_returning = facts.was_removed
-                    && facts.config == ExistingConfig::Missing
-                    && facts.key.as_ref() == Some(&key);
+                let has_key: bool = facts.key.as_ref() == Some(&key);
+                let is_voter: bool = quorum.nodes.iter().any(|node| node.name == entry.name);
+                let is_unretired: bool = has_key && !is_voter && is_former_file(&facts.config, &next);
+                if is_unretired {
+                    member::check_idle(&mut shell)?;
+                    // As the machine will be once it is retired.
+                    facts.config = ExistingConfig::Missing;
+                    facts.was_removed = true;
+                    facts.is_running = false;
+                    facts.is_enabled = false;
+                }
+                let is_returning: bool =
+                    facts.was_removed && facts.config == ExistingConfig::Missing && has_key;
                 facts.has_state &= !is_returning;
                 Ok(Newcomer {
                     shell,
                     facts,
                     is_returning,
+                    is_unretired,
                     name: entry.name.clone(),
                     text: edit::for_node(&text, &entry.name),
                 })
@@ -197,10 +210,13 @@ impl NodeChange {
         let members: Vec<&str> = members.map(|(member, _)| member.name.as_str()).collect();
         let returning: Vec<&str> =
             self.newcomers.iter().filter(|it| it.is_returning).map(|it| it.name.as_str()).collect();
+        let unretired: Vec<&str> =
+            self.newcomers.iter().filter(|node| node.is_unretired).map(|node| node.name.as_str()).collect();
         let steps = [
             ("move the resources away, then stop and disable ringbeatd", &leavers),
             ("rename ringbeat.toml to ringbeat.toml.removed", &leavers),
             ("write ringbeat.toml", &members),
+            ("stop ringbeatd of the former member, and rename its ringbeat.toml", &unretired),
             ("set aside the state from before the removal", &returning),
             ("install the key and ringbeat.toml, then enable and start ringbeatd", &newcomers),
             ("reload ringbeatd", &members),
@@ -266,7 +282,14 @@ impl NodeChange {
                 poll::retry_while(DEPARTURE_TIMEOUT, POLL_INTERVAL, check, Result::is_err)?;
                 member::retire(shell)
             }
-            HostAction::SetStateAside => member::set_state_aside(&mut self.newcomers[at].shell),
+            HostAction::SetStateAside => {
+                let Newcomer { shell, is_unretired, .. } = &mut self.newcomers[at];
+                if *is_unretired {
+                    member::stop(shell)?;
+                    member::retire(shell)?;
+                }
+                member::set_state_aside(shell)
+            }
             HostAction::Install => {
                 let Newcomer { shell, facts, text, .. } = &mut self.newcomers[at];
                 install::write_files(
@@ -364,6 +387,15 @@ impl Newcomer {
         }
         Ok(())
     }
+}
+
+/// Whether a machine has an earlier version of this cluster's file.
+fn is_former_file(found: &ExistingConfig, next: &Config) -> bool {
+    let ExistingConfig::Parsed(file) = found else { return false };
+    let value = |key: &str| file.get("cluster")?.get(key);
+    let version: i64 = value("version").and_then(toml::Value::as_integer).unwrap_or(1);
+    value("name").and_then(toml::Value::as_str) == Some(next.cluster().name())
+        && version.unsigned_abs() < next.cluster().version()
 }
 
 /// Whether a voter is another node than this one, and is neither removed nor replaced.

@@ -1,5 +1,7 @@
 //! `ringbeat agent`: lists and describes the OCF and fence agents on this machine. Needs no daemon.
 
+mod built_in;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -62,7 +64,13 @@ pub(crate) fn run(output: Output, verb: Option<&AgentVerb>) -> Result<Exit, Fail
     match verb {
         None => list(output, "")?,
         Some(AgentVerb::List { filter }) => list(output, filter.as_deref().unwrap_or_default())?,
-        Some(AgentVerb::Describe { name }) => output.value(&describe(&find(name)?)?, |it, _| render(it))?,
+        Some(AgentVerb::Describe { name }) => {
+            let description: Description = match built_in::describe(name) {
+                Some(description) => description,
+                None => describe(&find(name)?)?,
+            };
+            output.value(&description, |description, _| render(description))?;
+        }
     }
     Ok(Exit::Fine)
 }
@@ -111,10 +119,9 @@ fn find(name: &str) -> Result<Agent, Failure> {
         _ if !names.is_empty() => {
             (format!("several agents are named {name}"), format!("write {}", names.join(" or ")))
         }
-        Some(kind @ ("address" | "service" | "systemd" | "lsb")) => (
+        Some(kind @ ("systemd" | "lsb")) => (
             format!("{kind} resources are built in, and have no metadata"),
-            "see `ringbeat resource add --help`, and reference/cluster-configuration.md in the manual"
-                .to_owned(),
+            "see `ringbeat resource add --help`, and reference/agents.md in the manual".to_owned(),
         ),
         _ => (format!("this machine has no agent {name}"), format!("see `ringbeat agent list`; {PACKAGES}")),
     };
