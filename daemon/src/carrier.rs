@@ -2,6 +2,10 @@
 //!
 //! Asked again whenever the kernel says that something changed, and every `downcheck` should it not.
 
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::path::Path;
+
 use ipnet::IpNet;
 
 use crate::sys::socket::{interface_flags, interface_index, interface_name, interface_type};
@@ -75,6 +79,27 @@ pub fn check_prefix(address: IpNet, interface: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Refuses an IPv6 address on an interface without IPv6.
+///
+/// # Errors
+/// A sysctl, a boot option or a small MTU has switched IPv6 off there.
+pub fn check_family(address: IpAddr, interface: &str) -> Result<(), String> {
+    if address.is_ipv4() {
+        return Ok(());
+    }
+    match std::fs::read(format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6")) {
+        Ok(value) if value.starts_with(b"1") => {
+            Err(format!("IPv6 is off on {interface} (sysctl disable_ipv6)"))
+        }
+        Err(error)
+            if error.kind() == ErrorKind::NotFound
+                && Path::new("/proc/sys/net/ipv4/conf").join(interface).join("forwarding").exists() =>
+        {
+            Err(format!("{interface} has no IPv6: the kernel lacks it, or the MTU is below 1280"))
+        }
+        _ => Ok(()),
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,10 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringbeat_control::{FindingReport, InspectionReport, NEEDS_OPTIONAL_INTERFACE};
 use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, Resource, ResourcePattern};
 use ringbeat_core::policy::score::Score;
+use ringbeat_core::policy::status::Status;
 use serde::Serialize;
+
+use crate::resource_index::{ResourceIndex, predecessors};
 
 /// The first line of a text for `inspect` that release 0.2 would accept and then be unable to run. It refuses this unknown key.
 pub const NEEDS_RELEASE_0_3: &str = "needs_release_0_3 = true\n";
+
+/// The hint of a finding about a program that does not exist. All releases send this text.
+pub const MISSING_FILE: &str = "install it, or ban the resource from this node";
+/// The same for an interface.
+pub const MISSING_INTERFACE: &str = "correct the interface name, or ban the resource from this node";
 
 /// Something that is not as it would have to be.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -153,6 +161,31 @@ fn has_later_parameters(resource: &Resource) -> bool {
         _ => return false,
     };
     names.iter().any(|name| resource.parameters.contains_key(*name))
+}
+
+/// Turns a missing program or interface into a warning on the nodes where a resource that starts earlier may yet provide it.
+pub fn excuse_unprepared(report: &mut InspectionReport, after: &Desired, status: Option<&Status>) {
+    let index = ResourceIndex::new(after);
+    for finding in report
+        .findings
+        .iter_mut()
+        .filter(|finding| [MISSING_FILE, MISSING_INTERFACE].contains(&finding.hint.as_str()))
+    {
+        let may_provide = |name: &String| {
+            let is_address: bool = index
+                .resource(name)
+                .is_some_and(|resource| after.whole(resource).kind == Some(Kind::Address));
+            let mut instances = status.iter().flat_map(|status| &status.instances);
+            let runs_there: bool = instances.any(|instance| {
+                instance.resource == *name && instance.node == finding.node && instance.role.is_active()
+            });
+            !is_address && !runs_there && *name != finding.of
+        };
+        if let Some(name) = predecessors(after, &index, &finding.of).into_iter().rfind(may_provide) {
+            finding.is_error = false;
+            finding.hint = format!("that is right only if {name}, or a resource before it, provides it");
+        }
+    }
 }
 
 /// The same on several nodes is told once; what is wrong where a resource never runs, not at all.

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use ringbeat_core::policy::desired::{self, Desired, Group, Meta, Resource, Role};
 
+use crate::event_filter::resources_of;
+
 /// An index over one cluster configuration.
 #[derive(Debug)]
 pub struct ResourceIndex<'a> {
@@ -99,4 +101,23 @@ impl<'a> ResourceIndex<'a> {
             || meta.maintenance == Some(true)
             || self.desired.cluster.maintenance_mode
     }
+}
+
+/// The resources that start before this one.
+pub fn predecessors(desired: &Desired, index: &ResourceIndex<'_>, name: &str) -> Vec<String> {
+    let is_own = |other: &&String| *other == name || index.containers(name).contains(other);
+    let group = index.group(name).map(|group| group.members.iter().collect::<Vec<_>>());
+    let orders = desired.orders.iter().map(|order| {
+        order
+            .first
+            .iter()
+            .chain(&order.then)
+            .chain(order.sets.iter().flat_map(|set| &set.resources))
+            .collect()
+    });
+    let earlier = group.into_iter().chain(orders).flat_map(|mut sequence: Vec<&String>| {
+        sequence.truncate(sequence.iter().position(is_own).unwrap_or(0));
+        sequence
+    });
+    earlier.flat_map(|it| resources_of(desired, it)).collect()
 }

@@ -8,6 +8,7 @@ mod files;
 mod history;
 mod node_check;
 mod obstacles;
+mod ports;
 mod start_test;
 mod state_disk;
 
@@ -104,9 +105,13 @@ impl Inspector {
     }
 
     /// Answers on a thread of its own, because a disk may hang.
-    pub(super) fn query(&self, question: Question, query: MemberQuery) {
+    pub(super) fn query(&self, question: Question, query: MemberQuery, controller: &Controller) {
         match query {
-            MemberQuery::NodeCheck => node_check::start(self.host.clone(), self.door.clone(), question),
+            MemberQuery::NodeCheck => {
+                let is_for_witness: bool =
+                    controller.machine().member().resource_nodes().all(|(slot, _)| slot != question.slot);
+                node_check::start(self.host.clone(), self.door.clone(), question, is_for_witness)
+            }
             MemberQuery::History(scope) => {
                 history::start(self.host.clone(), self.door.clone(), question, members::history_query(scope))
             }

@@ -23,9 +23,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread;
 
+use arc_swap::ArcSwap;
 use ringbeat_agents::Tree;
+use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_config::Config;
 use ringbeat_core::node::controller::InheritedAddress;
 use ringbeat_core::node::restart::RestartState;
@@ -38,7 +41,7 @@ use self::worker::Worker;
 use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, StateDoor};
 use crate::network::InterfaceTable;
 use crate::plane::features::KernelSupport;
-use crate::plane::others::GateStarter;
+use crate::plane::others::{GateFault, GateStarter};
 use crate::sys::realtime::Courtesy;
 use crate::sys::sysrq::Sysrq;
 
@@ -59,6 +62,12 @@ pub struct Host {
     pub interfaces: InterfaceTable,
     /// Its kernel's features.
     pub support: KernelSupport,
+    /// The cgroups of its resources.
+    pub cgroups: Option<Tree>,
+    /// Why one of its interfaces lacks a gate.
+    pub gate_fault: GateFault,
+    /// The ports on which the resources listen where they run.
+    pub ports: Arc<ArcSwap<ServicePorts>>,
     /// Its daemon's control socket.
     pub control: PathBuf,
     /// Its state directory.

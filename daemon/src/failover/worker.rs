@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
+use ringbeat_adapters::health::Obstacles;
 use ringbeat_adapters::node::{FailoverNode, NodeInput, NodeOutput, StoredHistory};
 use ringbeat_adapters::report::Reporter;
 use ringbeat_adapters::{operations, requests};
@@ -230,11 +231,15 @@ impl Worker {
     }
 
     fn take(&mut self, message: FailoverMessage) {
-        if self.node.controller().is_witness() {
+        if self.node.controller().is_witness() && !matches!(message, FailoverMessage::Obstacles(_)) {
             self.shedding.worked();
         }
         match message {
             FailoverMessage::Node(message) => self.feed(NodeInput::Message(message)),
+            FailoverMessage::Obstacles(Obstacles::Disks { full, error }) => {
+                let error: Option<String> = error.or_else(|| self.state.now().trouble);
+                self.feed(NodeInput::Obstacles(Obstacles::Disks { full, error }));
+            }
             FailoverMessage::Obstacles(obstacles) => self.feed(NodeInput::Obstacles(obstacles)),
             FailoverMessage::Observed(found) => self.feed(NodeInput::Observed(found)),
             FailoverMessage::Engine(found) => self.feed(NodeInput::Engine(found)),
@@ -321,9 +326,12 @@ impl Worker {
                 }
                 NodeOutput::EngineStep(order) => self.engine.order(order),
                 NodeOutput::InForce(desired) => self.send_address_options(&desired),
+                NodeOutput::Ports(ports) => self.inspector.host.ports.store(Arc::new(ports)),
                 NodeOutput::Absent(report) => self.main.send(self.absent.write(report)),
                 NodeOutput::Save(running) => self.files.save_running(running),
-                NodeOutput::Query { question, query } => self.inspector.query(question, query),
+                NodeOutput::Query { question, query } => {
+                    self.inspector.query(question, query, self.node.controller())
+                }
                 NodeOutput::Validate { question, text } => {
                     self.inspector.validate(question, &text, &mut self.node)
                 }

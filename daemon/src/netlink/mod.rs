@@ -184,20 +184,34 @@ impl Netlink {
 
     /// Whether the kernel reaches an address without a gateway.
     pub fn is_on_link(address: IpAddr) -> bool {
-        let (mut request, mut is_direct) = (RouteMessage::default(), false);
-        (request.header.address_family, request.header.destination_prefix_length) =
-            if address.is_ipv4() { (AddressFamily::Inet, 32) } else { (AddressFamily::Inet6, 128) };
+        Self::route_to(address).is_some_and(|route| {
+            !route.attributes.iter().any(|attribute| matches!(attribute, RouteAttribute::Gateway(_)))
+        })
+    }
+
+    /// The interface by which a packet to this address would leave.
+    pub fn interface_towards(address: IpAddr) -> Option<u32> {
+        Self::route_to(address)?.attributes.iter().find_map(|attribute| match attribute {
+            RouteAttribute::Oif(ifindex) => Some(*ifindex),
+            _ => None,
+        })
+    }
+
+    fn route_to(address: IpAddr) -> Option<RouteMessage> {
+        let mut request = RouteMessage::default();
+        request.header.address_family =
+            if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        request.header.destination_prefix_length = if address.is_ipv4() { 32 } else { 128 };
         request.attributes.push(RouteAttribute::Destination(address.into()));
+        let mut found: Option<RouteMessage> = None;
         let take = |bytes: &[u8]| {
             if let RouteNetlinkMessage::NewRoute(route) = read(bytes)? {
-                is_direct = !route.attributes.iter().any(|it| matches!(it, RouteAttribute::Gateway(_)));
+                found = Some(route);
             }
             Ok(())
         };
-        Self::open()
-            .and_then(|mut it| it.exchange(RouteNetlinkMessage::GetRoute(request), NLM_F_ACK, take))
-            .is_ok()
-            && is_direct
+        Self::open().ok()?.exchange(RouteNetlinkMessage::GetRoute(request), NLM_F_ACK, take).ok()?;
+        found
     }
 
     /// The routing rules of all families, except those that cannot be parsed.

@@ -19,10 +19,16 @@ const AGE_MAX: Duration = Duration::from_secs(60);
 pub struct ReadinessCache {
     inputs: (Desired, Status, StandbyFacts, MembershipFacts),
     changed: Option<Instant>,
+    is_unlimited: bool,
     forecasts: BTreeMap<String, (Instant, LossForecast)>,
 }
 
 impl ReadinessCache {
+    /// One without a time budget, whose answers do not depend on the speed of the machine.
+    pub fn unlimited() -> Self {
+        Self { is_unlimited: true, ..Self::default() }
+    }
+
     /// The forecasts in the order of the members. One that the budget has never allowed for is missing.
     pub fn update(
         &mut self,
@@ -45,7 +51,7 @@ impl ReadinessCache {
         let forecaster = LazyCell::new(|| Forecaster::new(desired, status, facts, membership));
         for (_, loss) in due {
             self.forecasts.insert(loss.node.clone(), (Instant::now(), forecaster.forecast(loss)));
-            if began.elapsed() > BUDGET {
+            if began.elapsed() > BUDGET && !self.is_unlimited {
                 break;
             }
         }

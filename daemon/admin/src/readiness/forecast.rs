@@ -60,7 +60,12 @@ impl<'a> Forecaster<'a> {
             LossEffect { resources, omitted, all, untested: Vec::new(), outcome }
         });
         let effects: Vec<LossEffect> = effects.collect();
-        LossForecast { node: loss.node.clone(), ready: !effects.iter().any(LossEffect::is_outage), effects }
+        let ready: bool = !effects.iter().any(LossEffect::is_outage);
+        let delay: Option<String> =
+            after.failed_starts.first().filter(|_| ready).map(|place @ (name, node)| {
+                format!("{name} would first fail on {node}: {}", self.facts.obstacles[place])
+            });
+        LossForecast { node: loss.node.clone(), ready, effects, delay }
     }
 
     fn of_addresses(&self, loss: &QuorumAfterLoss, after: &Rehearsal<'_>) -> Vec<(String, Outcome)> {
@@ -88,7 +93,7 @@ impl<'a> Forecaster<'a> {
                 Some((role_then, nodes)) if *role_then >= role => {
                     let node = nodes.difference(&before).next()?;
                     let at: StepTime = *after.starts.get(&(name.clone(), node.clone()))?;
-                    match self.failing_check(name, node, &loss.node) {
+                    match self.failing_check(name, node) {
                         Some(why) => {
                             Outcome::Outage { reason: format!("it would start on {node}, where {why}") }
                         }
@@ -104,15 +109,13 @@ impl<'a> Forecaster<'a> {
     }
 
     /// A check that only lowers a node's score does not keep a resource off the best node that is left.
-    pub fn failing_check(&self, name: &str, node: &str, lost: &str) -> Option<String> {
+    pub fn failing_check(&self, name: &str, node: &str) -> Option<String> {
         let fails = |node: &str, check: &str| {
             let node = self.settled.nodes.iter().find(|it| it.name == node);
             node.and_then(|it| it.attributes.get(check)).is_some_and(|it| it.to_string() == "0")
         };
         let pings = self.desired.reaches.iter().map(|it| (&it.name, "ping check"));
-        // A track that fails on the holder too is evidently not needed.
-        let tracks =
-            self.desired.tracks.iter().filter(|it| !fails(lost, &it.name)).map(|it| (&it.name, "track"));
+        let tracks = self.desired.tracks.iter().map(|it| (&it.name, "track"));
         let (check, kind) =
             pings.chain(tracks).filter(|(check, _)| fails(node, check)).find(|(check, _)| {
                 let containers: Vec<String> = self.index.containers(name);

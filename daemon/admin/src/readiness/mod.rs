@@ -7,6 +7,7 @@ mod cache;
 mod drills;
 mod fencing;
 mod forecast;
+mod hosts;
 mod rehearsal;
 mod shadow;
 mod start_test;
@@ -27,6 +28,7 @@ pub(crate) use self::drills::mark_untested;
 pub use self::drills::{DrillRecord, configuration_digest};
 pub use self::fencing::{FenceMethod, fence_method};
 pub use self::forecast::Forecaster;
+pub use self::hosts::{HostFaults, NetworkFaults, ServiceRestarts};
 pub use self::shadow::{ShadowCluster, awaits_checks};
 pub use self::start_test::StartTest;
 
@@ -37,6 +39,12 @@ pub struct StandbyFacts {
     pub obstacles: BTreeMap<(String, String), String>,
     /// The node and the directory of each full disk.
     pub full_disks: BTreeSet<(String, String)>,
+    /// By node, if it has any.
+    pub host_faults: BTreeMap<String, HostFaults>,
+    /// The members that have yet to report theirs.
+    pub unreported: BTreeSet<String>,
+    /// The services that were restarted in place.
+    pub restarts: Vec<ServiceRestarts>,
     /// By node: keepalived or Pacemaker, during and after a takeover.
     pub former_engines: BTreeMap<String, EngineState>,
     /// The nodes whose watchdogs are armed.
@@ -133,6 +141,9 @@ pub struct LossForecast {
     pub ready: bool,
     /// Resources that stay as they are have none.
     pub effects: Vec<LossEffect>,
+    /// A start that would be tried first, and fail. The times of the effects leave it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delay: Option<String>,
 }
 
 /// Resources with the same outcome.

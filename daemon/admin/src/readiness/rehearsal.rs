@@ -34,6 +34,8 @@ pub(super) struct Rehearsal<'a> {
     pub(super) plan: Plan,
     /// By resource and node: the promotion, or else the first start.
     pub(super) starts: BTreeMap<(String, String), StepTime>,
+    /// The resource and the node of each start that fails.
+    pub(super) failed_starts: Vec<(String, String)>,
     /// Why a fencing is impossible.
     pub(super) fencing_error: Option<String>,
     /// The remaining one of two nodes reaches no gateway, so it does not take over.
@@ -49,6 +51,7 @@ impl<'a> Rehearsal<'a> {
             desired,
             facts,
             loss: None,
+            failed_starts: Vec::new(),
             now,
             fencings,
             status,
@@ -146,6 +149,7 @@ impl<'a> Rehearsal<'a> {
                 fences.push((number, step));
             } else if step.task == Task::Start && self.facts.obstacles.contains_key(&place) {
                 self.refuse(step);
+                self.failed_starts.push(place);
                 has_failed = true;
             } else {
                 apply(self.desired, &mut self.status, step);

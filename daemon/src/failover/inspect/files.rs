@@ -1,15 +1,18 @@
 //! Checks the programs, interfaces and kernel features that a cluster configuration needs on this node. A disk may hang meanwhile.
 
 use std::fs;
+use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 
+use ipnet::IpNet;
 use ringbeat_adapters::looks::error;
 use ringbeat_adapters::orders::agent_of;
+use ringbeat_admin::inspection::{MISSING_FILE, MISSING_INTERFACE};
 use ringbeat_core::failover::inspection::Finding;
 use ringbeat_core::node::controller::place_of;
 use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
 
-use crate::carrier::check_prefix;
+use crate::carrier::{check_family, check_prefix};
 use crate::failover::Host;
 use crate::plane::features::Feature;
 use crate::sys::socket::interface_index;
@@ -23,7 +26,10 @@ pub(super) fn files(wanted: &Desired, host: &Host) -> Vec<Finding> {
         .resources
         .iter()
         .filter_map(|it| {
-            ungated(wanted, it, host).or_else(|| taken(wanted, it, host)).or_else(|| file(it, host))
+            ungated(wanted, it, host)
+                .or_else(|| taken(wanted, it, host))
+                .or_else(|| file(it, host))
+                .or_else(|| unfit_network(wanted, it, host))
         })
         .collect()
 }
@@ -39,6 +45,24 @@ pub(super) fn taken(wanted: &Desired, resource: &Resource, host: &Host) -> Optio
         why,
         "choose another address, or remove it from the node's network configuration",
     ))
+}
+
+/// An address that its interface cannot have, or whose prefix would put hosts behind the router on the link.
+fn unfit_network(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding> {
+    if resource.kind != Some(Kind::Address) {
+        return None;
+    }
+    let (address, named): (IpNet, String) = place_of(resource).ok()?;
+    let interface: String = host.interfaces.choose(Some(&named), address.addr()).ok()?;
+    if let Err(why) = check_family(address.addr(), &interface) {
+        return Some(error(&resource.name, why, "switch IPv6 on, or ban the resource from this node"));
+    }
+    let (what, prefix_len): (String, u8) = host.interfaces.snapshot().hidden_network(address, &interface)?;
+    // Another engine has run with it so far.
+    Some(Finding {
+        is_error: wanted.migration.is_none(),
+        ..error(&resource.name, what, &format!("use the prefix /{prefix_len}"))
+    })
 }
 
 /// A resource that needs a gate which this node does not have.
@@ -75,8 +99,10 @@ pub(super) fn file(resource: &Resource, host: &Host) -> Option<Finding> {
                 return Some(error(&resource.name, why, hint));
             };
             let is_there = interface_index(interface).is_ok();
-            let hint = "correct the interface name, or ban the resource from this node";
-            (!is_there).then(|| error(&resource.name, format!("there is no interface {interface}"), hint))
+
+            (!is_there).then(|| {
+                error(&resource.name, format!("there is no interface {interface}"), MISSING_INTERFACE)
+            })
         }
         Kind::Service => {
             if let Err(why) = agent_of(resource) {
@@ -99,17 +125,29 @@ pub(super) fn file(resource: &Resource, host: &Host) -> Option<Finding> {
 }
 
 pub(super) fn program_at(of: &str, path: &str, what: &str) -> Option<Finding> {
-    let hint = "install it, or ban the resource from this node";
     match fs::metadata(path) {
         _ if !path.starts_with('/') => Some(error(
             of,
             format!("{what} {path} is not an absolute path"),
             "write the full path, starting with /",
         )),
-        Ok(found) if found.is_file() && found.permissions().mode() & 0o111 != 0 => None,
+        Ok(found) if found.is_file() && found.permissions().mode() & 0o111 != 0 => missing_interpreter(path)
+            .map(|interpreter| {
+                error(of, format!("{what} {path} needs {interpreter:?}, which was not found"), MISSING_FILE)
+            }),
         Ok(_) => Some(error(of, format!("{what} {path} is not executable"), "correct its path or its mode")),
-        Err(why) => Some(error(of, format!("{what} {path} was not found: {why}"), hint)),
+        Err(why) => Some(error(of, format!("{what} {path} was not found: {why}"), MISSING_FILE)),
     }
+}
+
+/// The program in a script's first line, if it does not exist.
+fn missing_interpreter(script: &str) -> Option<String> {
+    let mut head: [u8; 256] = [0; 256];
+    let length: usize = fs::File::open(script).ok()?.read(&mut head).ok()?;
+    let line: &[u8] = head[..length].strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
+    let interpreter: &str = str::from_utf8(line).ok()?.split([' ', '\t']).find(|word| !word.is_empty())?;
+    (interpreter.starts_with('/') && matches!(fs::exists(interpreter), Ok(false)))
+        .then(|| interpreter.to_owned())
 }
 
 /// Warnings for the scripts that this node should run and does not have.

@@ -3,6 +3,7 @@
 //! It asks this daemon's own control socket from a thread of its own, so the checks are the command's and cost failover nothing.
 
 use ringbeat_admin::doctor::{Health, NodeCheck};
+use ringbeat_admin::snapshot::witness;
 use ringbeat_control::Client;
 use ringbeat_core::failover::inspection::{Finding, Question};
 
@@ -11,7 +12,7 @@ use crate::failover::Host;
 use crate::messages::{FailoverDoor, FailoverMessage};
 
 /// A node that cannot check itself does not answer, and `doctor` reports that.
-pub(super) fn start(host: Host, door: FailoverDoor, question: Question) {
+pub(super) fn start(host: Host, door: FailoverDoor, question: Question, is_for_witness: bool) {
     let check = move || {
         let disk = DiskProbe::start(host.state);
         match Client::connect(&host.control).and_then(|mut client| NodeCheck::take(&mut client)) {
@@ -22,7 +23,23 @@ pub(super) fn start(host: Host, door: FailoverDoor, question: Question) {
                     what: finding.found,
                     hint: finding.advice,
                 });
-                door.tell(FailoverMessage::Checked { question, findings: findings.collect() });
+                let mut findings: Vec<Finding> = findings.collect();
+                if is_for_witness {
+                    // An answer without the entry would mean that all is well.
+                    let Ok(snapshot) =
+                        Client::connect(&host.control).and_then(|mut client| client.snapshot())
+                    else {
+                        return;
+                    };
+                    if let Some(what) = witness::encode_problems(&snapshot) {
+                        findings.push(Finding {
+                            of: witness::PROBLEMS.to_owned(),
+                            what,
+                            ..Finding::default()
+                        });
+                    }
+                }
+                door.tell(FailoverMessage::Checked { question, findings });
             }
             Err(error) => tracing::info!(%error, "cannot run the checks that doctor asked for"),
         }

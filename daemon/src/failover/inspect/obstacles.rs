@@ -13,19 +13,21 @@ use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use ringbeat_adapters::health::Obstacles;
 use ringbeat_adapters::orders::agent_of;
-use ringbeat_admin::event_filter::resources_of;
-use ringbeat_admin::resource_index::ResourceIndex;
-use ringbeat_agents::{Agent, check_account};
+use ringbeat_admin::resource_index::{ResourceIndex, predecessors};
+use ringbeat_agents::listeners::ServicePorts;
+use ringbeat_agents::{Agent, check_access, check_account};
 use ringbeat_core::node::controller::place_of;
 use ringbeat_core::node::floating::RoutingEntry;
 use ringbeat_core::policy::desired::{Desired, Kind, NotifyState, Resource, Route, is_link_local};
 
 use super::files::{file, program_at, taken, ungated};
+use super::ports::PortTable;
 use crate::carrier;
 use crate::failover::runner::OCF_ROOT;
 use crate::failover::{Host, Starts};
 use crate::messages::{FailoverDoor, FailoverMessage};
 use crate::netlink::Netlink;
+use crate::sys::socket::interface_index;
 
 const UNIT_DIRECTORIES: &str = "/etc/systemd/system /usr/lib/systemd/system /lib/systemd/system /usr/local/lib/systemd/system \
     /etc/systemd/system.attached /run/systemd/system /run/systemd/transient /run/systemd/generator \
@@ -62,10 +64,18 @@ impl ObstacleWatch {
 
 fn watch(desired: &ArcSwap<Desired>, own: &str, host: &Host, door: &FailoverDoor) {
     let mut known = BTreeMap::new();
+    let mut known_ports = ServicePorts::new();
     loop {
         let count = desired.load().resources.len() as u32;
         std::thread::sleep(INTERVAL + INTERVAL_STEP * count);
-        let found = obstacles(&desired.load_full(), own, host);
+        let desired: Arc<Desired> = desired.load_full();
+        let table = PortTable::read(&desired, host);
+        let ports: ServicePorts = table.of_resources();
+        if ports != known_ports {
+            known_ports.clone_from(&ports);
+            door.tell(FailoverMessage::Obstacles(Obstacles::Ports(ports)));
+        }
+        let found = obstacles(&desired, own, host, &table);
         if found != known {
             known.clone_from(&found);
             door.tell(FailoverMessage::Obstacles(Obstacles::Resources(found)));
@@ -73,7 +83,12 @@ fn watch(desired: &ArcSwap<Desired>, own: &str, host: &Host, door: &FailoverDoor
     }
 }
 
-pub(super) fn obstacles(desired: &Desired, own: &str, host: &Host) -> BTreeMap<String, String> {
+pub(super) fn obstacles(
+    desired: &Desired,
+    own: &str,
+    host: &Host,
+    ports: &PortTable,
+) -> BTreeMap<String, String> {
     let index = ResourceIndex::new(desired);
     let started = LazyCell::new(|| Starts::new(&host.control).read());
     let networks = LazyCell::new(|| connected_networks(desired, host));
@@ -94,6 +109,11 @@ pub(super) fn obstacles(desired: &Desired, own: &str, host: &Host) -> BTreeMap<S
                 missing_route(&whole, |gateway| networks.iter().any(|it| it.contains(&gateway)))
                     .filter(|_| !is_prepared())
             })
+            .or_else(|| {
+                let is_running =
+                    || started.keys().any(|instance| instance.split(':').next() == Some(&whole.name));
+                ports.obstacle(&whole, desired, &host.ports.load()).filter(|_| !is_running())
+            })
             .or_else(|| missing_script(desired, &whole.name, own, &index).filter(|_| !is_prepared()))?;
         Some((whole.name, why))
     });
@@ -109,8 +129,17 @@ fn missing(resource: &Resource, host: &Host, is_prepared: impl Fn() -> bool) -> 
         if let Some(finding) = programs.next() {
             return Some(finding.what);
         }
+        if let Some(fault) = host.gate_fault.get() {
+            return Some(fault);
+        }
         return match host.interfaces.choose(Some(&named), address.addr()) {
             Ok(name) => {
+                if let Err(why) = carrier::check_family(address.addr(), &name) {
+                    return Some(why);
+                }
+                if let Some(why) = interface_index(&name).ok().and_then(carrier::unsuited) {
+                    return Some(format!("{name}: {why}"));
+                }
                 let fault =
                     carrier::fault(&name).filter(|it| *it == carrier::NO_CARRIER || !is_prepared())?;
                 Some(format!("{name}: {fault}"))
@@ -128,7 +157,19 @@ fn missing(resource: &Resource, host: &Host, is_prepared: impl Fn() -> bool) -> 
         Ok(Agent::Service(service)) => {
             let directory = service.directory.as_ref().filter(|it| !it.is_dir());
             let directory = directory.map(|it| format!("its directory {} is missing", it.display()));
-            let files = file(resource, host).map(|it| it.what).or(directory).filter(|_| !is_prepared());
+            let denied = || {
+                check_access(
+                    service.user.as_deref(),
+                    service.group.as_deref(),
+                    Path::new(service.command.first()?),
+                )
+                .err()
+            };
+            let files = file(resource, host)
+                .map(|finding| finding.what)
+                .or(directory)
+                .or_else(denied)
+                .filter(|_| !is_prepared());
             return files.or_else(|| check_account(service.user.as_deref(), service.group.as_deref()).err());
         }
         _ => file(resource, host).filter(|_| !is_prepared()),
@@ -192,25 +233,6 @@ fn lacks_unit(unit: &str) -> bool {
     Path::new("/run/systemd/system").exists() && !stem.contains('.') && !UNIT_DIRECTORIES.split(' ').any(has)
 }
 
-/// The resources that start before this one.
-fn predecessors(desired: &Desired, index: &ResourceIndex<'_>, name: &str) -> Vec<String> {
-    let is_own = |other: &&String| *other == name || index.containers(name).contains(other);
-    let group = index.group(name).map(|group| group.members.iter().collect::<Vec<_>>());
-    let orders = desired.orders.iter().map(|order| {
-        order
-            .first
-            .iter()
-            .chain(&order.then)
-            .chain(order.sets.iter().flat_map(|set| &set.resources))
-            .collect()
-    });
-    let earlier = group.into_iter().chain(orders).flat_map(|mut sequence: Vec<&String>| {
-        sequence.truncate(sequence.iter().position(is_own).unwrap_or(0));
-        sequence
-    });
-    earlier.flat_map(|it| resources_of(desired, it)).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -232,7 +254,7 @@ mod tests {
             ]
             notify = [{ resource = "told", command = ["/no/such/script"] }]"#,
         );
-        let found = obstacles(&desired.unwrap(), "n1", &Host::default());
+        let found = obstacles(&desired.unwrap(), "n1", &Host::default(), &PortTable::default());
         assert_eq!(found.keys().collect::<Vec<_>>(), ["disk", "home", "ip", "route", "told", "user", "web"]);
         assert_eq!(found["ip"], "moon0: no such interface");
     }

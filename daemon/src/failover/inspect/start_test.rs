@@ -13,6 +13,7 @@ use ringbeat_core::policy::desired::{Desired, ProviderClaim};
 use tokio::task::LocalSet;
 
 use super::obstacles::obstacles;
+use super::ports::PortTable;
 use crate::failover::Host;
 use crate::failover::scripts::provider_script;
 
@@ -64,7 +65,7 @@ impl StartTests {
 }
 
 fn run(desired: &Desired, names: &BTreeSet<String>, own: &str, host: &Host) -> BTreeMap<String, String> {
-    let mut found: BTreeMap<String, String> = obstacles(desired, own, host);
+    let mut found: BTreeMap<String, String> = obstacles(desired, own, host, &PortTable::read(desired, host));
     found.retain(|name, _| names.contains(name));
     // One call for each provider leaves its rate limit to the claims.
     let mut answers: BTreeMap<Option<String>, Result<(), String>> = BTreeMap::new();

@@ -1,8 +1,7 @@
-//! Tests for `ringbeat doctor` whether the state directory can be written. The store finds that out only at the next change.
+//! Tests for `ringbeat doctor` whether the state directory can be written. The periodic test may be some seconds old.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
-use std::path::{Path, PathBuf};
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
@@ -24,11 +23,11 @@ pub(super) struct DiskProbe {
 
 impl DiskProbe {
     pub(super) fn start(directory: PathBuf) -> Self {
-        let ((done, result), path) = (channel(), directory.join("write-test"));
+        let ((done, result), path) = (channel(), directory.clone());
         let failed = done.clone();
         let test = move || {
             RUNNING.fetch_add(1, Ordering::Relaxed);
-            let _ = done.send(write(&path));
+            let _ = done.send(crate::persist::test_write(&path));
             RUNNING.fetch_sub(1, Ordering::Relaxed);
         };
         let thread = std::thread::Builder::new().name("ringbeat-doctor".to_owned()).stack_size(64 << 10);
@@ -56,12 +55,4 @@ impl DiskProbe {
         };
         Some(Finding::new(STATE_DISK, Health::Bad, format!("{} {found}", self.directory.display()), advice))
     }
-}
-
-fn write(path: &Path) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    // Another test may have removed it.
-    let _ = fs::remove_file(path);
-    file.write_all(&[1; 4096])?;
-    file.sync_all()
 }

@@ -1,0 +1,52 @@
+//! The facts that only one node can observe. Its health report carries them to all members.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// The faults of one node's disks and networks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostFaults {
+    /// Those that the main loop sees.
+    pub network: NetworkFaults,
+    /// Why the state directory cannot be written, other than for lack of space.
+    pub disk_error: Option<String>,
+}
+
+impl HostFaults {
+    /// Whether the node has none.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The faults of one node's links and floating IPs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkFaults {
+    /// The links on which it cannot send.
+    pub down: BTreeSet<u8>,
+    /// Links, each with a member that is not heard on it.
+    pub silent: BTreeSet<(u8, String)>,
+    /// Links, each with a node to which it keeps failing. The node's own name stands for its carrier.
+    pub flapping: BTreeSet<(u8, String)>,
+    /// Address conflicts and missing gates.
+    pub warnings: Vec<String>,
+}
+
+/// How often a node has restarted a service in place since its last start by the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceRestarts {
+    /// The service.
+    pub resource: String,
+    /// Its node.
+    pub node: String,
+    /// The number of restarts.
+    pub count: u64,
+    /// When its process last ended, in ms since 1970.
+    pub time_ms: u64,
+    /// How it ended.
+    pub exit: String,
+}
