@@ -11,6 +11,7 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::LinkMessage;
 use ringbeat_control::BondReport;
 use ringbeat_core::node::floating::scope;
+use ringbeat_core::policy::desired::is_link_local;
 
 use super::interface::{Interface, parse};
 use crate::netlink::{Found, Netlink, NetlinkError};
@@ -93,6 +94,26 @@ impl Interfaces {
             self.addresses.iter().filter(|(net, ifindex)| self.unmarked.contains(&(net.addr(), *ifindex)));
         let own = own.filter_map(|(net, ifindex)| Some((*net, self.by_index(*ifindex)?)));
         own.filter(|(_, interface)| !interface.is_local).map(|(net, it)| (net, it.name.clone())).collect()
+    }
+
+    /// Why the prefix of a floating IP would put hosts behind the router on the link, and the prefix length of the own network.
+    pub fn hidden_network(&self, address: IpNet, interface: &str) -> Option<(String, u8)> {
+        let networks: Vec<(IpNet, String)> = self.own_networks();
+        let is_routed_already: bool =
+            networks.iter().any(|(network, name)| name == interface && network.contains(&address));
+        if is_routed_already || is_link_local(address.addr()) {
+            return None;
+        }
+        let (own, name) = networks.iter().find(|(network, _)| {
+            let is_subnet: bool = network.prefix_len() < network.max_prefix_len();
+            is_subnet && address.prefix_len() < network.prefix_len() && address.contains(network)
+        })?;
+        let why: String = format!(
+            "{address} is wider than this node's network {} on {name}, so its holder would lose the route to the rest of {}",
+            own.trunc(),
+            address.trunc()
+        );
+        Some((why, own.prefix_len()))
     }
 
     /// The name of the interface for a floating IP that names none: the one with the smallest network that contains it.

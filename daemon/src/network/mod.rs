@@ -7,6 +7,7 @@
 mod accept_local;
 mod datapath;
 mod driver;
+mod guest_ports;
 mod hooks;
 mod interface;
 mod interfaces;
@@ -28,6 +29,7 @@ use ringbeat_config::Config;
 use ringbeat_mailbox::{Sender, Wake};
 
 pub use self::accept_local::AcceptLocal;
+pub(crate) use self::guest_ports::guest_ports;
 pub(crate) use self::interfaces::changed_interfaces;
 pub use self::interfaces::{InterfaceTable, Interfaces};
 pub use self::reload_check::check_reload;

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -58,10 +59,22 @@ impl GateStarter {
     }
 }
 
+/// Why a gate is missing on some interface, for any thread.
+#[derive(Clone, Default)]
+pub struct GateFault(Arc<ArcSwapOption<String>>);
+
+impl GateFault {
+    /// None while all interfaces have theirs.
+    pub fn get(&self) -> Option<String> {
+        self.0.load().as_deref().cloned()
+    }
+}
+
 /// The face of the thread.
 pub struct Others {
     orders: Sender<GateRequest>,
     news: Mailbox<News>,
+    shared_fault: GateFault,
     fault: Option<String>,
     /// What was asked for; none as long as there is no answer.
     whole: BTreeMap<String, Option<Whole>>,
@@ -93,10 +106,11 @@ impl Others {
         let nudge = Wake::new()?;
         let (orders, asked) = mailbox(LOSSLESS, Some(&nudge));
         let (say, news) = mailbox(LOSSLESS, Some(wake));
-        let line = Line { asked, nudge, say, said: fault.clone() };
+        let shared_fault = GateFault(Arc::new(ArcSwapOption::from_pointee(fault.clone())));
+        let line = Line { asked, nudge, say, said: shared_fault.clone() };
         let thread = std::thread::Builder::new().name("ringbeat-gates".to_owned());
         thread.spawn(move || keeper.run(notes.as_ref(), line, begins))?;
-        Ok(Self { orders, news, fault, whole: BTreeMap::new() })
+        Ok(Self { orders, news, shared_fault, fault, whole: BTreeMap::new() })
     }
 
     /// For a node that may get services, and no floating IP.
@@ -108,6 +122,11 @@ impl Others {
     pub fn fault(&mut self) -> Option<&str> {
         self.take_news();
         self.fault.as_deref()
+    }
+
+    /// The same for reports.
+    pub fn shared_fault(&self) -> GateFault {
+        self.shared_fault.clone()
     }
 
     /// The same, as it was last looked at.
@@ -153,7 +172,7 @@ struct Line {
     nudge: Wake,
     say: Sender<News>,
     /// The fault that was told last.
-    said: Option<String>,
+    said: GateFault,
 }
 
 impl Line {
@@ -204,14 +223,14 @@ impl Keeper {
                 // A failed attempt causes tc notifications of its own, which would start the next one at once.
                 let _ = notes.map(Subscription::drain);
             }
-            if fault != line.said {
+            if fault != line.said.get() {
                 if let Some(why) = &fault {
                     tracing::warn!(
                         why,
                         "a gate is missing: this node takes no more floating IPs until it is attached"
                     );
                 }
-                line.said.clone_from(&fault);
+                line.said.0.store(fault.clone().map(Arc::new));
                 if !line.tell(News::Fault(fault)) {
                     return;
                 }
@@ -228,6 +247,11 @@ impl Keeper {
         let mut result = self.restore_filters(&there);
         there.retain(|(name, _)| !self.own.contains(name));
         let present: BTreeSet<u32> = there.iter().map(|(_, ifindex)| *ifindex).collect();
+        if self.programs.need_filters() {
+            // A filter's `clsact` qdisc and the `ingress` qdisc of a guest's bandwidth limit exclude each other.
+            let guests: BTreeSet<u32> = crate::network::guest_ports();
+            there.retain(|(_, ifindex)| !guests.contains(ifindex));
+        }
         self.gated.retain(|ifindex| present.contains(ifindex) && !self.programs.need_filters());
         let prefix = format!("{GATE_LOCAL}-");
         self.pins.remove_links(|name| {

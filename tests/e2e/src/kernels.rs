@@ -59,7 +59,7 @@ pub(super) const TESTS: &[Test] = &[
     test!("services_have_no_real_time_limits", no_real_time_limits),
 ];
 
-fn without(ctx: &Ctx, features: &str) -> LabSpec {
+pub(super) fn without(ctx: &Ctx, features: &str) -> LabSpec {
     LabSpec { without: features.to_owned(), ..ctx.spec() }
 }
 
