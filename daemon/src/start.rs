@@ -12,7 +12,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use ringbeat_adapters::health::Obstacles;
 use ringbeat_agents::Tree;
 use ringbeat_config::{Config, KeyFiles, Service};
 use ringbeat_core::node::floating::inherited;
@@ -208,6 +207,9 @@ fn start_daemon(
     let host = Host {
         interfaces: network.interfaces.clone(),
         support: support.clone(),
+        cgroups: cgroups.clone(),
+        gate_fault: others.as_ref().map(Others::shared_fault).unwrap_or_default(),
+        ports: Arc::default(),
         control: config.cluster().control().to_owned(),
         state: config.cluster().state().to_owned(),
     };
@@ -229,9 +231,7 @@ fn start_daemon(
         Refusal::because(Exit::Failed, format!("cannot start the failover thread: {error}"))
     })?;
     let alarm = door.clone();
-    reserve.watch(SpaceWatch::new(&config, move |full| {
-        alarm.tell(FailoverMessage::Obstacles(Obstacles::FullDisks(full)));
-    }));
+    reserve.watch(SpaceWatch::new(&config, move |report| alarm.tell(FailoverMessage::Obstacles(report))));
     warnings.extend(ring::warning(&config));
     let (journal, events) = crate::frontend::events::open(&config).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the event log's thread: {error}"))

@@ -9,6 +9,7 @@ use ringbeat_adapters::operations::standing_name;
 use ringbeat_control::{ChangeReport, Committed, ErrorReply, StateReport, code};
 use ringbeat_core::policy::desired::Notes;
 use ringbeat_core::state::{Change, Entry, History, OWN_AUTHOR, Outcome, Place, Short, Standing};
+use tokio::time::Instant;
 
 use crate::messages::{StateDoor, StateNow};
 use crate::sys::clock::wall_ns;
@@ -17,6 +18,7 @@ use crate::sys::clock::wall_ns;
 const PATIENCE: Duration = Duration::from_secs(4);
 /// So often a change is proposed anew because the cluster has written something down beside the text meanwhile.
 const TRIES_MAX: usize = 8;
+const MAJORITY_POLL: Duration = Duration::from_millis(2);
 
 /// What somebody proposes.
 #[derive(Debug)]
@@ -99,12 +101,14 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
     let made_from = from.map(|from| find(&door.now(), &from)).transpose()?;
     // Nobody else may pass for the cluster.
     let author = if author == OWN_AUTHOR { format!("user {author}") } else { author };
+    let mut deadline = Instant::now() + PATIENCE;
+    await_majority(door, deadline).await.map_err(wrong)?;
     let mut tries = 1;
     let answer = loop {
         let (from, value) = over(made_from.clone(), door.now().committed, &value);
         let (author, reason) = (author.clone(), reason.clone());
         let change = Change { from, author, time_ms: wall_ns() / 1_000_000, reason, value: value.into() };
-        let answer = match tokio::time::timeout(PATIENCE, door.propose(change)).await {
+        let answer = match tokio::time::timeout_at(deadline, door.propose(change)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => return Err(ErrorReply::new(code::INTERNAL, "the daemon is stopping")),
             Err(_) => {
@@ -128,6 +132,7 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
             break answer;
         }
         tries += 1;
+        deadline = Instant::now() + PATIENCE;
     };
     match answer {
         Ok(Outcome::Committed { version: place }) => Ok(Committed { version: version(place) }),
@@ -142,6 +147,24 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
                 .to_owned(),
         )),
         Err(error) => Err(ErrorReply::new(code::TOO_LARGE, error.to_string())),
+    }
+}
+
+/// A change that was never proposed cannot take effect later, so its refusal is certain.
+async fn await_majority(door: &StateDoor, deadline: Instant) -> Result<(), String> {
+    loop {
+        let present: Standing = door.condition().standing;
+        if !matches!(present, Standing::Apart | Standing::Short(_)) {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            let (name, hint): (&str, Option<&str>) = standing(present);
+            let hint: &str = hint.unwrap_or("`ringbeat mon -1` shows the missing nodes.");
+            return Err(format!(
+                "no quorum for changes, so nothing was changed: a majority of the nodes must store it ({name}). {hint}"
+            ));
+        }
+        tokio::time::sleep(MAJORITY_POLL).await;
     }
 }
 

@@ -1,5 +1,5 @@
 //! Health reports: each node sends its build, the details of its failures, the results of its tracks and fence device tests,
-//! its full disks, and the resources that it could not start, to all members.
+//! the faults of its disks and links, and the resources that it could not start, to all members.
 //!
 //! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node. `cluster takeover` also takes the other engine's
 //! holders from them, and device tests their turns. A report is JSON, is sent whole when
@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ringbeat_admin::readiness::{HostFaults, NetworkFaults, ServiceRestarts};
+use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_agents::{Agent, Code, Order, Outcome, Report};
 use ringbeat_common::view::View;
 use ringbeat_control::{BuildReport, Event, FailedAction, FenceDeviceReport, NodeBuild};
@@ -23,15 +25,20 @@ use serde::{Deserialize, Serialize};
 use super::descriptions::Descriptions;
 use super::device_monitor::DeviceMonitor;
 use super::device_turns::{DeviceTurns, DeviceUse};
+use super::disk_watch::DiskWatch;
 use super::failures::{Failures, cut};
 use super::orders::agent_of;
-use super::scripts::{ScriptNotice, track_notices};
+use super::scripts::{ScriptNotice, ping_notices, track_notices};
 
 const MS: u64 = 1_000_000;
 /// The least time between two reports, and between a view change and the next one: a failover goes first. In ns.
 const PAUSE_NS: u64 = 50 * MS;
+/// A member that has sent no report by then runs a release that has none, in ns.
+const FIRST_REPORT_NS: u64 = 1000 * MS;
 /// So many failures of all nodes are kept, the latest.
 const FAILURES_MAX: usize = 1024;
+/// A node reports the restarts of so many services, the latest.
+const RESTARTS_MAX: usize = 32;
 
 /// What one node reports.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -46,6 +53,8 @@ struct NodeReport {
     /// The daemon's directories whose disks are full.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     full_disks: Vec<String>,
+    #[serde(skip_serializing_if = "HostFaults::is_empty")]
+    faults: HostFaults,
 }
 
 /// The part of a [`NodeReport`] that a witness reads.
@@ -53,6 +62,7 @@ struct NodeReport {
 #[serde(default)]
 struct DiskReport {
     full_disks: Vec<String>,
+    faults: HostFaults,
 }
 
 /// The result of a repeated check of this machine.
@@ -60,8 +70,17 @@ struct DiskReport {
 pub enum Obstacles {
     /// By resource: why it could not start here.
     Resources(BTreeMap<String, String>),
-    /// The daemon's directories whose disks are full.
-    FullDisks(Vec<String>),
+    /// The ports on which the resources that run here listen.
+    Ports(ServicePorts),
+    /// A report for [`disk_watch`](crate::disk_watch).
+    Disks {
+        /// The daemon's directories whose disks are full.
+        full: Vec<String>,
+        /// The error of the last write to the state directory.
+        error: Option<String>,
+    },
+    /// The faults of links and floating IPs.
+    Network(NetworkFaults),
 }
 
 /// The results of a node's repeated checks.
@@ -72,6 +91,13 @@ struct NodeChecks {
     tracks: BTreeMap<String, Option<String>>,
     /// By resource: why it could not start there.
     obstacles: BTreeMap<String, String>,
+    /// The ping checks that reach no address.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    failed_pings: BTreeSet<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    ports: ServicePorts,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    restarts: Vec<ServiceRestarts>,
     /// In a trial: the resources that the other engine runs there.
     #[serde(skip_serializing_if = "Option::is_none")]
     observed: Option<BTreeMap<String, Role>>,
@@ -85,8 +111,10 @@ struct NodeChecks {
 pub struct HealthEvents {
     /// Each with its fence device.
     pub devices: Vec<(Event, String)>,
-    /// Those of tracks.
+    /// Those of tracks and ping checks.
     pub tracks: Vec<ScriptNotice>,
+    /// The ports of some resource have changed.
+    pub has_other_ports: bool,
 }
 
 /// What a round of [`Health::report`] asks for.
@@ -111,6 +139,9 @@ pub struct Health {
     checks: BTreeMap<u8, NodeChecks>,
     own_full_disks: Vec<String>,
     full_disks: BTreeMap<u8, Vec<String>>,
+    disk: DiskWatch,
+    own_faults: HostFaults,
+    faults: BTreeMap<u8, HostFaults>,
     monitor: DeviceMonitor,
     own_use: DeviceUse,
     turns: DeviceTurns,
@@ -121,6 +152,8 @@ pub struct Health {
     sent: Option<NodeReport>,
     is_changed: bool,
     not_before_ns: u64,
+    /// Until then, the first report of a member is awaited.
+    await_until_ns: u64,
     /// By resource and slot.
     failures: BTreeMap<(String, u8), FailedAction>,
     devices: BTreeMap<u8, Vec<FenceDeviceReport>>,
@@ -159,8 +192,51 @@ impl Health {
         let own = controller.nodes().own;
         let peers = self.full_disks.iter().filter(|(slot, _)| **slot != own && controller.view().has(**slot));
         let all = peers.chain([(&own, &self.own_full_disks)]);
-        all.flat_map(|(slot, full)| full.iter().map(|it| (controller.nodes().name(*slot), it.clone())))
+        let name = |slot: u8| {
+            controller.nodes().name(if self.mutation == Mutation::FaultsMisattributed { 0 } else { slot })
+        };
+        all.flat_map(|(slot, full)| full.iter().map(|directory| (name(*slot), directory.clone()))).collect()
+    }
+
+    /// By node. This node's are known without a ring.
+    pub(crate) fn host_faults(&self, controller: &Controller) -> BTreeMap<String, HostFaults> {
+        let own: u8 = controller.nodes().own;
+        let peers = self.faults.iter().filter(|(slot, _)| **slot != own && controller.view().has(**slot));
+        let faulty = peers.chain([(&own, &self.own_faults)]).filter(|(_, faults)| !faults.is_empty());
+        faulty.map(|(slot, faults)| (controller.nodes().name(*slot), faults.clone())).collect()
+    }
+
+    /// The members whose faults are not known yet.
+    pub(crate) fn unreported(&self, controller: &Controller, now_ns: u64) -> BTreeSet<String> {
+        let is_awaited = |slot: u8| {
+            now_ns < self.await_until_ns && controller.view().has(slot) && !self.faults.contains_key(&slot)
+        };
+        controller
+            .nodes()
+            .names
+            .iter()
+            .filter(|(slot, _)| is_awaited(**slot))
+            .map(|(_, name)| name.clone())
             .collect()
+    }
+
+    pub(crate) fn restarts(&self, controller: &Controller) -> Vec<ServiceRestarts> {
+        let mut all: Vec<ServiceRestarts> = Vec::new();
+        for (slot, checks) in &self.checks {
+            for restarts in &checks.restarts {
+                all.push(ServiceRestarts { node: controller.nodes().name(*slot), ..restarts.clone() });
+            }
+        }
+        all
+    }
+
+    /// The ports on which each resource listens on any member.
+    pub(crate) fn ports(&self) -> ServicePorts {
+        let mut all = ServicePorts::new();
+        for (resource, ports) in self.checks.values().flat_map(|checks| &checks.ports) {
+            all.entry(resource.clone()).or_default().extend(ports);
+        }
+        all
     }
 
     pub(crate) fn observed(&self, slot: u8) -> Option<&BTreeMap<String, Role>> {
@@ -195,11 +271,23 @@ impl Health {
     /// Takes a new result of a check.
     pub fn set_obstacles(&mut self, obstacles: Obstacles) {
         match obstacles {
+            Obstacles::Resources(_) if self.mutation == Mutation::ObstaclesUnshared => {}
             Obstacles::Resources(found) => {
                 self.own_checks.obstacles =
                     found.into_iter().map(|(resource, why)| (resource, cut(&why).to_owned())).collect();
             }
-            Obstacles::FullDisks(found) => self.own_full_disks = found,
+            Obstacles::Ports(ports) => self.own_checks.ports = ports,
+            Obstacles::Disks { full, error } => {
+                self.disk.take_report(error.map(|error| cut(&error).to_owned()));
+                if full == self.own_full_disks {
+                    return;
+                }
+                self.own_full_disks = full;
+            }
+            Obstacles::Network(_) if self.mutation == Mutation::LinkFaultsUnshared => {}
+            Obstacles::Network(faults)
+                if self.mutation == Mutation::FaultsKept && faults.silent.is_empty() => {}
+            Obstacles::Network(faults) => self.own_faults.network = faults,
         }
         self.is_changed = true;
     }
@@ -232,6 +320,39 @@ impl Health {
     /// Takes what a service's supervisor reports.
     pub fn supervised(&mut self, report: &Report, wall_ms: u64) {
         self.is_changed |= self.own.supervised(report, wall_ms);
+        if let Report::Died { resource, why, again_in: Some(_), .. } = report {
+            let restarts: &mut Vec<ServiceRestarts> = &mut self.own_checks.restarts;
+            let before: u64 =
+                restarts.extract_if(.., |known| known.resource == *resource).map(|known| known.count).sum();
+            restarts.insert(
+                0,
+                ServiceRestarts {
+                    resource: resource.clone(),
+                    node: String::new(),
+                    count: before + 1,
+                    time_ms: wall_ms,
+                    exit: cut(why).to_owned(),
+                },
+            );
+            restarts.truncate(RESTARTS_MAX);
+            self.is_changed = true;
+        }
+    }
+
+    /// Reads the results that no input announces.
+    fn poll_checks(&mut self, controller: &Controller, now_ns: u64) {
+        let error: Option<&str> = self.disk.poll(now_ns);
+        if error != self.own_faults.disk_error.as_deref() && self.mutation != Mutation::DiskFaultsUnshared {
+            self.own_faults.disk_error = error.map(str::to_owned);
+            self.is_changed = true;
+        }
+        let attributes = controller.machine().member().attributes();
+        let pings =
+            controller.desired().into_iter().flat_map(|desired| &desired.reaches).map(|reach| &reach.name);
+        let failed: BTreeSet<String> =
+            pings.filter(|name| attributes.get(*name).is_some_and(|value| value == "0")).cloned().collect();
+        self.is_changed |= failed != self.own_checks.failed_pings;
+        self.own_checks.failed_pings = failed;
     }
 
     fn insert(&mut self, slot: u8, failure: FailedAction) {
@@ -258,6 +379,7 @@ impl Health {
         now_ns: u64,
     ) -> HealthWork {
         let mut work = HealthWork::default();
+        self.poll_checks(controller, now_ns);
         if controller.is_apart() {
             self.is_changed = false;
             return work;
@@ -309,8 +431,9 @@ impl Health {
         }
         let (failures, devices) = (self.own.latest().to_vec(), self.monitor.reports());
         let full_disks = self.own_full_disks.clone();
+        let faults: HostFaults = self.own_faults.clone();
         let report = if is_witness {
-            NodeReport { full_disks, ..NodeReport::default() }
+            NodeReport { full_disks, faults, ..NodeReport::default() }
         } else {
             NodeReport {
                 failures,
@@ -319,6 +442,7 @@ impl Health {
                 checks: self.own_checks.clone(),
                 device_use: self.own_use.clone(),
                 full_disks,
+                faults,
             }
         };
         let is_news = self.sent.as_ref() != Some(&report);
@@ -338,7 +462,9 @@ impl Health {
         if std::mem::replace(&mut self.assigned, (view, controller.version())).0 != view {
             self.expire(|slot| !view.has(slot));
             self.full_disks.retain(|slot, _| view.has(*slot));
+            self.faults.retain(|slot, _| view.has(*slot));
             self.checks.retain(|slot, _| view.has(*slot));
+            self.await_until_ns = now_ns + FIRST_REPORT_NS;
             self.not_before_ns = now_ns + PAUSE_NS;
         }
         self.is_changed = true;
@@ -361,22 +487,28 @@ impl Health {
     pub fn hear(&mut self, from: u8, message: &[u8], controller: &Controller) -> Option<HealthEvents> {
         let (text, mut events) = (health_report(message)?, HealthEvents::default());
         if controller.is_witness() {
-            self.full_disks
-                .insert(from, serde_json::from_slice::<DiskReport>(text).unwrap_or_default().full_disks);
+            let DiskReport { full_disks, faults } = serde_json::from_slice(text).unwrap_or_default();
+            self.full_disks.insert(from, full_disks);
+            self.faults.insert(from, faults);
             return Some(events);
         }
-        let Ok(NodeReport { failures, mut devices, build, checks, device_use, full_disks }) =
+        let Ok(NodeReport { failures, mut devices, build, checks, device_use, full_disks, faults }) =
             serde_json::from_slice(text)
         else {
             return Some(events);
         };
         self.turns.take_report(from, device_use);
         self.full_disks.insert(from, full_disks);
+        self.faults.insert(from, faults);
         self.builds.extend(build.map(|build| (from, (controller.view(), build))));
         let (node, before) = (controller.nodes().name(from), self.devices.remove(&from).unwrap_or_default());
         self.expire(|slot| slot == from);
         let known = self.checks.entry(from).or_default();
-        events.tracks = track_notices((from, &node), &known.tracks, &checks.tracks);
+        let [old, new]: [&NodeChecks; 2] =
+            if self.mutation == Mutation::CheckEventsInverted { [&checks, known] } else { [known, &checks] };
+        events.tracks = track_notices((from, &node), &old.tracks, &new.tracks);
+        events.tracks.extend(ping_notices((from, &node), &old.failed_pings, &new.failed_pings));
+        events.has_other_ports = known.ports != checks.ports;
         *known = checks;
         for failure in failures {
             self.insert(from, FailedAction { node: node.clone(), ..failure });
@@ -408,6 +540,12 @@ impl Health {
         let is_absent = act.task == Task::Probe && outcome.code == Code::NotRunning;
         if outcome.code == Code::Success && act.task == Task::Stop {
             self.own.forget_evidence(&outcome.resource);
+            if let Some(position) =
+                self.own_checks.restarts.iter().position(|known| known.resource == outcome.resource)
+            {
+                self.own_checks.restarts.remove(position);
+                self.is_changed = true;
+            }
         } else if !matches!(outcome.code, Code::Success | Code::Cancelled)
             && !is_absent
             && let Ok(agent) = agent_of(&act.resource)

@@ -7,12 +7,14 @@
 pub mod descriptions;
 mod device_monitor;
 mod device_turns;
+pub mod disk_watch;
 pub mod events;
 mod failures;
 mod fencing_test;
 pub mod health;
 pub mod known;
 pub mod legacy;
+pub mod link_watch;
 pub mod looks;
 pub mod members;
 pub mod node;

@@ -1,12 +1,16 @@
-//! Detects a full disk, and keeps the space of the state files reserved.
+//! Detects a full or failing disk, and keeps the space of the state files reserved.
 
-use std::io::{self, ErrorKind};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
+use ringbeat_adapters::disk_watch::WRITE_INTERVAL_NS;
+use ringbeat_adapters::health::Obstacles;
 use ringbeat_config::Config;
 use ringbeat_core::node::state_files::DurableFile;
 
 use super::StateFile;
+use crate::sys::clock::boot_ns;
 
 /// A disk with less room is full, in bytes: a new state directory needs about as much.
 const ROOM_BYTES_MIN: u64 = 2 << 20;
@@ -31,15 +35,24 @@ pub(crate) struct SpaceWatch {
     runtime: Option<PathBuf>,
     full: Vec<PathBuf>,
     has_warned: bool,
-    report: Box<dyn Fn(Vec<String>) + Send>,
+    /// When the next test write is due.
+    write_at_ns: u64,
+    report: Box<dyn Fn(Obstacles) + Send>,
 }
 
 impl SpaceWatch {
-    /// `report` gets the full directories after each change.
-    pub(crate) fn new(config: &Config, report: impl Fn(Vec<String>) + Send + 'static) -> Self {
+    /// `report` gets the result of each check.
+    pub(crate) fn new(config: &Config, report: impl Fn(Obstacles) + Send + 'static) -> Self {
         let state = config.cluster().state().to_owned();
         let runtime = config.cluster().control().parent().filter(|it| *it != state).map(Path::to_owned);
-        Self { state, runtime, full: Vec::new(), has_warned: false, report: Box::new(report) }
+        Self {
+            state,
+            runtime,
+            full: Vec::new(),
+            has_warned: false,
+            write_at_ns: boot_ns() + WRITE_INTERVAL_NS,
+            report: Box::new(report),
+        }
     }
 
     pub(crate) fn check(&mut self) {
@@ -55,10 +68,24 @@ impl SpaceWatch {
         for directory in self.full.iter().filter(|it| !full.contains(it)) {
             tracing::info!("the disk of {} has free space again", directory.display());
         }
-        if full != self.full {
-            (self.report)(full.iter().map(|it| it.display().to_string()).collect());
-            self.full = full;
+        self.full = full;
+        let error: Option<String> = self.write_error();
+        (self.report)(Obstacles::Disks {
+            full: self.full.iter().map(|directory| directory.display().to_string()).collect(),
+            error,
+        });
+    }
+
+    /// A test that has failed is repeated in each check.
+    fn write_error(&mut self) -> Option<String> {
+        if boot_ns() < self.write_at_ns || self.full.contains(&self.state) {
+            return None;
         }
+        let result: io::Result<()> = test_write(&self.state);
+        if result.is_ok() {
+            self.write_at_ns = boot_ns() + WRITE_INTERVAL_NS;
+        }
+        result.err().map(|error| error.to_string())
     }
 
     fn reserve(&mut self) {
@@ -70,4 +97,14 @@ impl SpaceWatch {
         }
         self.has_warned = reserved.is_err();
     }
+}
+
+/// Writes one block to the disk of a directory.
+pub(crate) fn test_write(directory: &Path) -> io::Result<()> {
+    let path: &Path = &directory.join("write-test");
+    let mut file = File::create(path)?;
+    // Another test may have removed it.
+    let _ = fs::remove_file(path);
+    file.write_all(&[1; 4096])?;
+    file.sync_all()
 }

@@ -173,6 +173,10 @@ impl Host for ThisHost<'_> {
         carrier::check_prefix(address, interface)
     }
 
+    fn check_family(&self, address: IpAddr, interface: &str) -> Result<(), String> {
+        carrier::check_family(address, interface)
+    }
+
     fn is_listed(&self, address: IpAddr) -> bool {
         self.kernel.addresses.has(address)
     }

@@ -7,6 +7,7 @@
 mod address_table;
 mod drift;
 mod events;
+mod faults;
 mod files;
 mod floating;
 mod kernel;
@@ -31,6 +32,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
+use ringbeat_adapters::link_watch::LinkWatch;
 use ringbeat_agents::Tree;
 use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::limits::GATES_MAX;
@@ -144,6 +146,7 @@ pub struct Runtime {
     /// The keys that the last reload has read.
     reloaded_keys: Option<Keys>,
     links: Links,
+    link_watch: LinkWatch,
     address_port: AddressPort,
     floating: FloatingIps,
     files: StateFiles,
@@ -222,6 +225,7 @@ impl Runtime {
             floating: FloatingIps::new(config.own().witness(), Mutation::None),
             drift: DriftBound::apply(config, &kernel),
             active_ns: now_ns,
+            link_watch: LinkWatch::default(),
             reloading: None,
             key_change: KeyChange::default(),
             reloaded_keys: None,
@@ -367,6 +371,7 @@ impl Runtime {
             self.links.request_echoes(&self.kernel, &self.supervisor, self.now_ns);
             self.links.check_answers(&self.kernel, &self.supervisor, self.now_ns);
             self.info.warnings.extend(self.drift.check(&self.info.config, &self.kernel, self.now_ns));
+            self.share_faults();
             self.continue_rotation();
             self.follow_version();
             self.threads.stop.set_status(|| self.unit_status());
@@ -491,7 +496,10 @@ impl Runtime {
             Output::Address(order) => self.feed_addresses(addresses::Input::Order(order)),
             Output::Stage(staged) => self.feed_addresses(addresses::Input::Stage(staged)),
             Output::Watchdog(action) => return self.watchdog.carry_out(action, &mut self.events),
-            Output::Told(told) => self.events.tell(&told, &self.kernel.links),
+            Output::Told(told) => {
+                self.link_watch.note(&told, self.kernel.identity.slot);
+                self.events.tell(&told, &self.kernel.links);
+            }
             Output::Event { event, view, stamp_ns } => {
                 self.events.tell_view(self.events.names.view_event(event, &view), &view, None, stamp_ns);
                 let ViewEvent::Installed(before) = event else { return None };

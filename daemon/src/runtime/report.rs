@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_adapters::link_watch::edge_state;
 use ringbeat_adapters::operations;
 use ringbeat_admin::readiness::MembershipFacts;
 use ringbeat_admin::snapshot::NodeSample;
@@ -11,11 +12,10 @@ use ringbeat_common::slot::Slot;
 use ringbeat_common::view::View;
 use ringbeat_config::{Datapath, Node, Totem};
 use ringbeat_control::{
-    AddressReport, Bpf, DaemonState, EdgeReport, EdgeState, ErrorReply, GateStats, HandoverReport,
-    LeaseReport, LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, PeerTimings, QuorumChange,
-    Request, RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
+    AddressReport, Bpf, DaemonState, EdgeReport, ErrorReply, GateStats, HandoverReport, LeaseReport,
+    LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, PeerTimings, QuorumChange, Request,
+    RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
 };
-use ringbeat_core::detector;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::{RestartObstacle, change_progress};
 use ringbeat_core::protocol::Versions;
@@ -164,9 +164,7 @@ fn status(runtime: &Runtime) -> Status {
     let mut warnings = runtime.info.warnings.clone();
     warnings.extend(crate::discovery::warnings());
     warnings.extend(runtime.links.warnings(&runtime.kernel));
-    warnings.extend(runtime.floating.conflicts(runtime.now_ns).map(|(address, mac)| {
-        format!("address conflict: the host with MAC address {} uses {address} too", mac_text(mac))
-    }));
+    warnings.extend(runtime.address_warnings().chain(runtime.prefix_warnings()));
     warnings.extend(runtime.threads.pacemaker.warnings());
     let mut support = runtime.info.support.clone();
     if support.has(Feature::GracefulRestart).is_ok() {
@@ -191,9 +189,6 @@ fn status(runtime: &Runtime) -> Status {
         warnings.push(format!(
             "duplicate node id: another machine runs with this node's id, as incarnation {other}"
         ));
-    }
-    if let Some(why) = runtime.address_port.others.as_ref().and_then(plane::Others::last_fault) {
-        warnings.push(why.to_owned());
     }
     let membership = runtime.supervisor.membership();
     warnings.extend(runtime.unconfirmed_warning());
@@ -427,7 +422,7 @@ fn edge(runtime: &Runtime, link: u8, slot: u8) -> EdgeReport {
     EdgeReport {
         id: slot + 1,
         name: name(runtime, slot),
-        state: edge_state(runtime, link, slot),
+        state: edge_state(&runtime.supervisor, link, slot),
         round_trip_us: cell.round_trip,
         jitter_us: cell.jitter,
         sent,
@@ -435,16 +430,6 @@ fn edge(runtime: &Runtime, link: u8, slot: u8) -> EdgeReport {
         lost,
         loss_permille: if sent == 0 { 0.0 } else { lost as f64 * 1000.0 / sent as f64 },
         heard_ms: ago_ms(cell.watch.heard_ns),
-    }
-}
-
-fn edge_state(runtime: &Runtime, link: u8, slot: u8) -> EdgeState {
-    match runtime.supervisor.detector().edge_state(link, slot) {
-        detector::EdgeState::Unknown => EdgeState::Unknown,
-        detector::EdgeState::Up => EdgeState::Up,
-        detector::EdgeState::Late => EdgeState::Late,
-        detector::EdgeState::OwnDown => EdgeState::OwnDown,
-        _ => EdgeState::Down,
     }
 }
 
@@ -494,7 +479,7 @@ fn peer(runtime: &Runtime, slot: u8) -> PeerReport {
         config_version: newest.map(|there| version_of(there.config_version)),
         view: view_text(runtime, newest.map_or(View::NONE, view_of_slot)),
         links: links
-            .map(|link| PeerLink { id: link.id, state: edge_state(runtime, link.id, slot) })
+            .map(|link| PeerLink { id: link.id, state: edge_state(&runtime.supervisor, link.id, slot) })
             .collect(),
         hears: row.map_or_else(Vec::new, |(heard, _)| ids(heard)),
         row_age_ms: row.and_then(|(_, received)| ago_ms(received)),

@@ -115,6 +115,7 @@ impl FailoverNode {
                 }
             }
             Report::Died { resource, why, again_in, at_ns, .. } => {
+                self.controller.note_exit(&resource);
                 let restart_in_ms = again_in.map(|pause| pause.as_millis() as u64);
                 self.outputs.push_back(NodeOutput::Event {
                     event: Event::ServiceDied { exit: why, restart_in_ms },

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_agents::{Order, Report};
 use ringbeat_control::Event;
 use ringbeat_core::failover::inspection::{Finding, MemberQuery, Question};
@@ -109,6 +110,8 @@ pub enum NodeOutput {
     EngineStep(EngineOrder),
     /// More of the configuration is in force than its phase says.
     InForce(Arc<Desired>),
+    /// The ports that the readiness checks are to find free.
+    Ports(ServicePorts),
     Absent(StoredReport),
     Save(RunningState),
     Unconfirmed(Arc<Desired>),

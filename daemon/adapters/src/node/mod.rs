@@ -152,6 +152,7 @@ impl FailoverNode {
             self.controller.next_timeout(),
             self.inspection.next_timeout(),
             self.health.next_timeout(),
+            self.looks.next_timeout(),
             self.takeover.poll_at_ns,
         ]
         .into_iter()
@@ -231,6 +232,9 @@ impl FailoverNode {
                         self.now_ns,
                     );
                 };
+                if events.has_other_ports {
+                    self.outputs.push_back(NodeOutput::Ports(self.health.ports()));
+                }
                 for (event, resource) in events.devices {
                     self.outputs.push_back(NodeOutput::Event { event, resource, stamp_ns: self.now_ns });
                 }
@@ -263,6 +267,7 @@ impl FailoverNode {
         for notice in self.trial.poll(&mut self.health, &self.controller, self.now_ns) {
             self.outputs.push_back(NodeOutput::Notice(notice));
         }
+        self.end_validations();
         self.watch_takeover();
         // These outputs precede the controller's, so a test is cancelled before a fencing uses its device.
         let work = self.health.report(&self.controller, &mut self.descriptions, self.now_ns);

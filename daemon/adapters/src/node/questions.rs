@@ -63,7 +63,7 @@ impl FailoverNode {
     }
 
     pub(super) fn validate(&mut self, question: Question, wanted: Desired) {
-        for order in self.looks.begin(question, wanted, &mut self.descriptions) {
+        for order in self.looks.begin(question, wanted, &mut self.descriptions, self.now_ns) {
             let owner: JobOwner = if order.action == Action::MetaData {
                 JobOwner::Description(order.id)
             } else {
@@ -74,7 +74,7 @@ impl FailoverNode {
     }
 
     pub(super) fn end_validations(&mut self) {
-        for (question, findings) in self.looks.ended(&self.descriptions) {
+        for (question, findings) in self.looks.ended(&self.descriptions, self.now_ns) {
             self.answer(question, findings);
         }
     }

@@ -4,6 +4,7 @@ mod details;
 mod event_counter;
 pub mod metrics;
 mod problems;
+pub mod witness;
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,10 @@ pub use self::event_counter::EventCounter;
 use crate::overview::{self, Overview, Row, Stale};
 use crate::readiness::{MembershipFacts, ReadinessCache, StandbyFacts};
 use crate::resource_index::ResourceIndex;
-use crate::states::{FailoverPhase, FencingOutcome, PeerState, peer_state};
+use crate::states::{FailoverPhase, FencingOutcome, PeerState, is_up, peer_state};
+
+/// Begins the problem `resources_stopped` after `ringbeat cluster stop`.
+pub(crate) const CLUSTER_STOPPED: &str = "the cluster is stopped";
 
 /// The main loop's values, all from one iteration.
 #[derive(Clone, Debug)]
@@ -117,9 +121,20 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
     } else {
         SnapshotDetails::default()
     };
+    // A new cluster has no view until all its nodes are heard.
+    let is_forming: bool = daemon.view.is_none() && peers.iter().any(|peer| !peer.own && !is_up(peer));
+    let is_heard = |id: u8| {
+        let is_alike = |version: u64| version == daemon.config_version;
+        peers.iter().any(|peer| {
+            peer.id == id && (peer.own || is_up(peer) && peer.config_version.is_none_or(is_alike))
+        })
+    };
     let nodes = quorum.nodes.iter().map(|node| {
         let peer = peers.iter().find(|peer| peer.id == node.id).and_then(|peer| peer_state(&peer.state));
         let mut node = member(node, peer, desired, status.as_ref());
+        if is_forming && is_heard(node.id) {
+            node.state = MemberState::Pending;
+        }
         let instances = failover.resources.iter().flat_map(|resource| &resource.instances);
         let running = instances.filter(|it| it.state.is_running() && it.node.as_ref() == Some(&node.name));
         node.resources = running.count() as u32;
@@ -134,12 +149,13 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         }
         node
     });
+    let nodes: Vec<NodeSnapshot> = nodes.collect();
     let mut snapshot = ClusterSnapshot {
         time_ms,
         health: HealthLevel::Ok,
         problems: Vec::new(),
         status: daemon,
-        nodes: nodes.collect(),
+        nodes,
         quorum,
         peers,
         links,
@@ -150,6 +166,7 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         events: events.totals.clone(),
     };
     details.operations = operations;
+    details.restarts.clone_from(&facts.restarts);
     snapshot.problems = problems::find(&snapshot, &details, &facts, desired.cluster.stop_all_resources);
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);
     (snapshot, details)

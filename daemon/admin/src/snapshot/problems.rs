@@ -58,7 +58,7 @@ pub(super) fn find(
         let mut kinds = details.operations.iter().map(|it| it.kind);
         let is_operation =
             kinds.any(|it| matches!(it, OperationKind::StopCluster | OperationKind::StartCluster));
-        let cause = if is_operation { "the cluster is stopped" } else { "stop_all_resources is set" };
+        let cause = if is_operation { super::CLUSTER_STOPPED } else { "stop_all_resources is set" };
         list.add(Warning, "resources_stopped", format!("{cause}: no resource runs"));
     }
     nodes(snapshot, &mut list);
@@ -68,8 +68,11 @@ pub(super) fn find(
     if details.operations.iter().all(|it| it.kind != OperationKind::Trial) {
         resources(snapshot, &mut list);
     }
+    checks(details, &mut list);
     fencing(snapshot, &mut list);
     links(snapshot, &mut list);
+    reported_links(snapshot, facts, &mut list);
+    hosts(snapshot, facts, &mut list);
     snapshot.status.warnings.iter().for_each(|warning| list.add(Warning, "daemon_warning", warning));
     if snapshot.configuration.maintenance_mode != Some(true) {
         readiness(&details.readiness, &mut list);
@@ -158,9 +161,18 @@ fn nodes(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
 fn resources(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     let failover = &snapshot.failover;
     let has = |resource: &ResourceSnapshot, state| resource.instances.iter().any(|it| it.state == state);
+    // The absent nodes may have quorum, and run what this node has lost sight of.
+    let is_unknown = |resource: &ResourceSnapshot| {
+        let may_run_elsewhere: bool = !snapshot.quorum.quorate && !resource.is_ok() && !resource.is_running();
+        may_run_elsewhere || has(resource, InstanceState::Unknown)
+    };
     // An unmanaged resource may have been stopped by hand on purpose.
-    let is_down = |it: &ResourceSnapshot| {
-        !it.is_ok() && !it.is_running() && !it.disabled && !it.unmanaged && !has(it, InstanceState::Unknown)
+    let is_down = |resource: &ResourceSnapshot| {
+        !resource.is_ok()
+            && !resource.is_running()
+            && !resource.disabled
+            && !resource.unmanaged
+            && !is_unknown(resource)
     };
     let mut add = |severity, code, text, applies: &dyn Fn(&ResourceSnapshot) -> bool| {
         list.add_all(
@@ -171,12 +183,12 @@ fn resources(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
         );
     };
     add(Critical, "resource_down", "resource not running", &is_down);
-    add(Warning, "resource_unknown", "resource state unknown", &|it| has(it, InstanceState::Unknown));
+    add(Warning, "resource_unknown", "resource state unknown", &is_unknown);
     add(Warning, "resource_degraded", "resource not in its intended state", &|it| {
-        !it.is_ok() && !is_down(it) && !has(it, InstanceState::Unknown)
+        !it.is_ok() && !is_down(it) && !is_unknown(it)
     });
     add(Warning, "resource_not_promoted", "no promoted instance", &|it| {
-        it.promotable && it.is_running() && !has(it, InstanceState::Promoted)
+        snapshot.quorum.quorate && it.promotable && it.is_running() && !has(it, InstanceState::Promoted)
     });
     let failed = failover.failed_actions.iter().map(|failure| &failure.resource);
     list.add_all(Warning, "resource_failures", "resource has failures", failed);
@@ -199,6 +211,10 @@ fn readiness(forecasts: &[LossForecast], list: &mut ProblemList) {
     if let Some((node, effect)) = outages.next() {
         let more = outages.next().map_or("", |_| " (`ringbeat doctor` lists more)");
         list.add(Warning, "failover_not_ready", format!("if {node} fails, {effect}{more}"));
+    } else if let Some(LossForecast { node, delay: Some(delay), .. }) =
+        forecasts.iter().find(|forecast| forecast.delay.is_some())
+    {
+        list.add(Warning, "failover_not_ready", format!("if {node} fails, {delay}"));
     }
 }
 
@@ -221,6 +237,79 @@ fn links(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     }
 }
 
+/// A failing check is a problem even if it moves nothing.
+fn checks(details: &SnapshotDetails, list: &mut ProblemList) {
+    for (kind, name, results) in details.checks() {
+        let failing = results.iter().filter(|(_, passes)| !**passes).map(|(node, _)| node);
+        list.add_all(Warning, "check_failed", &format!("{kind} {name} fails on"), failing);
+    }
+}
+
+/// The faults of links that this node cannot see, or not at this moment.
+fn reported_links(snapshot: &ClusterSnapshot, facts: &StandbyFacts, list: &mut ProblemList) {
+    let own: &String = &snapshot.status.node_name;
+    let ends = |one: &String, other: &String| {
+        if one == other { one.clone() } else { format!("{} - {}", one.min(other), one.max(other)) }
+    };
+    for link in snapshot.links.iter().map(|link| link.id) {
+        let reports = || facts.host_faults.iter().map(|(node, faults)| (node, &faults.network));
+        let down: Vec<&String> = reports()
+            .filter(|(node, faults)| *node != own && faults.down.contains(&link))
+            .map(|(node, _)| node)
+            .collect();
+        let is_shown = |node: &String| node == own || down.contains(&node);
+        let mut silent: Vec<String> = Vec::new();
+        let mut flapping: Vec<String> = Vec::new();
+        for (node, faults) in reports() {
+            let unheard =
+                faults.silent.iter().filter(|(id, peer)| *id == link && !is_shown(node) && !is_shown(peer));
+            silent.extend(unheard.map(|(_, peer)| ends(node, peer)));
+            flapping.extend(
+                faults.flapping.iter().filter(|(id, _)| *id == link).map(|(_, peer)| ends(node, peer)),
+            );
+        }
+        list.add_all(Warning, "link_degraded", &format!("link {link} is down on"), down.into_iter());
+        list.add_all(
+            Warning,
+            "link_degraded",
+            &format!("no heartbeats on link {link} between"),
+            silent.iter(),
+        );
+        list.add_all(Warning, "link_flapping", &format!("link {link} keeps failing"), flapping.iter());
+    }
+}
+
+fn hosts(snapshot: &ClusterSnapshot, facts: &StandbyFacts, list: &mut ProblemList) {
+    let mut disks: Vec<String> = Vec::new();
+    for (node, faults) in &facts.host_faults {
+        if let Some(error) = &faults.disk_error {
+            disks.push(format!("{node} ({error})"));
+        }
+        if *node != snapshot.status.node_name {
+            for warning in &faults.network.warnings {
+                list.add(Warning, "daemon_warning", format!("on {node}: {warning}"));
+            }
+        }
+    }
+    list.add_all(Warning, "disk_failing", "the state directory cannot be written", disks.iter());
+    list.add_all(
+        Warning,
+        "node_unreported",
+        "node has just joined, and its health is not known yet",
+        facts.unreported.iter(),
+    );
+    // Readiness does not try a node again on which the resource has failed.
+    let blocked = snapshot.failover.failed_actions.iter().filter_map(|failure| {
+        let obstacle: &String = facts.obstacles.get(&(failure.resource.clone(), failure.node.clone()))?;
+        Some(format!("{} on {} ({obstacle})", failure.resource, failure.node))
+    });
+    list.add_all(
+        Warning,
+        "start_blocked",
+        "a start would fail again",
+        blocked.collect::<Vec<String>>().iter(),
+    );
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,5 +1,7 @@
 //! The text of `ringbeat mon`.
 
+use ringbeat_admin::readiness::ServiceRestarts;
+use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_admin::states::{FencingOutcome, is_pending};
 use ringbeat_control::text::printable;
 use ringbeat_control::{
@@ -30,15 +32,15 @@ fn width<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
 
 impl Page {
     /// The whole cluster. If that needs more than `rows` lines, healthy resources are left out.
-    pub(super) fn of(snapshot: &ClusterSnapshot, rows: Option<usize>) -> Self {
-        let mut page = Self::build(snapshot, usize::MAX);
+    pub(super) fn of(snapshot: &ClusterSnapshot, details: &SnapshotDetails, rows: Option<usize>) -> Self {
+        let mut page = Self::build(snapshot, details, usize::MAX);
         if let Some(rows) = rows.filter(|rows| page.lines.len() >= *rows) {
-            let mut healthy_max = rows.saturating_sub(Self::build(snapshot, 0).lines.len() + 1);
-            page = Self::build(snapshot, healthy_max);
+            let mut healthy_max = rows.saturating_sub(Self::build(snapshot, details, 0).lines.len() + 1);
+            page = Self::build(snapshot, details, healthy_max);
             // Groups and clones take a line of their own.
             while page.lines.len() >= rows && healthy_max > 0 {
                 healthy_max = healthy_max.saturating_sub((page.lines.len() + 1 - rows).div_ceil(2));
-                page = Self::build(snapshot, healthy_max);
+                page = Self::build(snapshot, details, healthy_max);
             }
         }
         page
@@ -87,12 +89,14 @@ impl Page {
         self.push([plain(format!("{title}:"))]);
     }
 
-    fn build(snapshot: &ClusterSnapshot, healthy_max: usize) -> Self {
+    fn build(snapshot: &ClusterSnapshot, details: &SnapshotDetails, healthy_max: usize) -> Self {
         let mut page = Self::default();
         page.summary(snapshot);
         page.nodes(snapshot);
         page.links(snapshot);
         page.resources(snapshot, healthy_max);
+        page.checks(details);
+        page.restarts(details);
         page.failures(snapshot);
         page.fencing(snapshot);
         page
@@ -215,6 +219,37 @@ impl Page {
                 "  ({} more resources exceed the size limit of a snapshot)",
                 failover.resources_omitted
             ))]);
+        }
+    }
+
+    fn checks(&mut self, details: &SnapshotDetails) {
+        if details.checks().next().is_some() {
+            self.heading("Checks");
+        }
+        let names: usize = width(details.checks().map(|(_, name, _)| name));
+        for (kind, name, results) in details.checks() {
+            let failing: Vec<&str> =
+                results.iter().filter(|(_, passes)| !**passes).map(|(node, _)| node.as_str()).collect();
+            let state: Toned = match results.len() {
+                _ if !failing.is_empty() => (Tone::Bad, format!("fails on {}", failing.join(", "))),
+                0 => (Tone::Warning, "no result".to_owned()),
+                1 => (Tone::Good, "passes on 1 node".to_owned()),
+                count => (Tone::Good, format!("passes on {count} nodes")),
+            };
+            self.push([plain(format!("  {name:names$}  {kind:10}  ")), state]);
+        }
+    }
+
+    fn restarts(&mut self, details: &SnapshotDetails) {
+        if !details.restarts.is_empty() {
+            self.heading("Restarts");
+        }
+        for ServiceRestarts { resource, node, count, time_ms, exit } in &details.restarts {
+            self.push([
+                plain(format!("  {resource} on {node}: ")),
+                (Tone::Warning, format!("{count} restart{}", if *count == 1 { "" } else { "s" })),
+                plain(format!(", last at {}: {exit}", local_time(*time_ms, DATE_TIME))),
+            ]);
         }
     }
 
