@@ -62,11 +62,23 @@ impl HistoryQuery {
 
     /// The changes in those events of the node `own` that it [needs](Self::needs).
     pub fn answer(&self, events: &[EventRecord], own: &str) -> Vec<Change> {
-        let changes = match &self.node {
+        let mut changes: Vec<Change> = match &self.node {
             Some(node) => node_changes(events, node, own, self.count),
             None => resource_changes(events, &self.resources, self.count),
         };
-        changes.into_iter().map(|change| Change { seen_from: own.to_owned(), ..change }).collect()
+        for change in &mut changes {
+            own.clone_into(&mut change.seen_from);
+            // The reader may be on another node. In the reasons of the planner, "this node" is the chosen one.
+            for text in [&mut change.summary, &mut change.cause]
+                .into_iter()
+                .chain(change.timeline.iter_mut().map(|step| &mut step.message))
+            {
+                if text.starts_with("this node ") || text.starts_with("all links of this node") {
+                    *text = text.replacen("this node", own, 1);
+                }
+            }
+        }
+        changes
     }
 }
 
@@ -88,6 +100,13 @@ impl Account {
         };
         let is_minority = change.timeline.iter().any(|step| step.kind == "quorum_lost");
         Self { begin_ms: ms(&change.time), end_ms: ms(&change.ended), skew_ms, is_minority, change }
+    }
+
+    /// Its node has seen an action or a departure, and nothing that led to it. So it is after a stall.
+    fn lacks_evidence(&self) -> bool {
+        let Change { cause, timeline, .. } = &self.change;
+        let is_event: bool = timeline.iter().any(|step| cause.contains(&step.message));
+        !is_event || cause.ends_with(" left)")
     }
 
     /// Whether two nodes describe one change.
@@ -119,6 +138,7 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
             is_subject(it),
             it.is_minority,
             it.change.cause == NO_CAUSE,
+            it.lacks_evidence(),
             Reverse((it.change.timeline.len(), it.change.summary.len())),
         )
     });
@@ -128,8 +148,17 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
         let is_illusion = has_subject
             && account.is_minority
             && !is_subject(account)
-            && !accounts.iter().any(|it| is_subject(it) && it.is_same(account));
-        if !is_illusion && !chosen.iter().any(|it| it.is_same(account)) {
+            && !accounts.iter().any(|it| {
+                is_subject(it)
+                    && !it.is_minority
+                    && it.end_ms + SKEW_MIN_MS >= account.begin_ms
+                    && it.begin_ms <= account.end_ms + SKEW_MIN_MS
+            });
+        // A node that was really left out has an account of that, or all its peers have.
+        let is_unconfirmed: bool = has_subject
+            && account.change.cause.ends_with(super::node::NO_EVIDENCE)
+            && !accounts.iter().any(|other| other.is_same(account));
+        if !is_illusion && !is_unconfirmed && !chosen.iter().any(|it| it.is_same(account)) {
             chosen.push(account);
         }
     }

@@ -18,7 +18,10 @@ use crate::event_log::time_of;
 
 /// Evidence older than this, in ms, is not what caused a change of membership.
 const EVIDENCE_AGE_MAX_MS: f64 = 30_000.0;
+/// Nor is evidence that comes this much later.
+const EVIDENCE_DELAY_MAX_MS: f64 = 1000.0;
 
+const CUT_OFF: &str = "this node lost contact with all peers";
 /// The cause of a change whose beginning a node has not seen.
 const NO_CAUSE: &str = "no cause was recorded";
 
@@ -89,34 +92,67 @@ fn elapsed_ms(from: &EventRecord, to: &EventRecord) -> f64 {
 
 /// The event that explains why `node` is missing from the membership installed at `install`.
 fn evidence(events: &[EventRecord], install: usize, node: &str) -> Option<usize> {
-    let recent =
-        (0..install).rev().take_while(|at| elapsed_ms(&events[*at], &events[install]) < EVIDENCE_AGE_MAX_MS);
-    let mut found = None;
-    for at in recent {
-        let is_of_node = events[at].node.as_deref() == Some(node);
-        match &events[at].details {
-            // Without a link of its own this node cannot blame the peer.
-            Event::Alone => return Some(at),
-            Event::NotAlone | Event::DaemonStarted { .. } => break,
-            Event::PeerUp | Event::PeerRunning { .. } | Event::RingReachable if is_of_node => break,
-            Event::Install { joined, .. } if joined.iter().any(|name| name == node) => break,
-            Event::PeerDown { .. }
-            | Event::PeerGone
-            | Event::PeerFailed
-            | Event::PeerLeaving
-            | Event::PeerRestarted { .. }
-            | Event::RingUnreachable { .. }
-            | Event::ConfigDiffers { .. }
-            | Event::DuplicatePeer { .. }
-            | Event::Fenced
-                if is_of_node =>
-            {
-                found = Some(at);
-            }
-            _ => {}
+    let is_within = |at: &usize, limit_ms: f64| {
+        elapsed_ms(&events[*at], &events[install]).abs() < limit_ms && !shows_presence(&events[*at], node)
+    };
+    let before = (0..install).rev().take_while(|at| is_within(at, EVIDENCE_AGE_MAX_MS));
+    // Another node's proposal can arrive before this node has any evidence of its own.
+    let mut after = (install + 1..events.len()).take_while(|at| is_within(at, EVIDENCE_DELAY_MAX_MS));
+    // Without a link of its own this node cannot blame the peer.
+    let alone: Option<usize> = before.clone().find(|at| events[*at].details == Event::Alone);
+    alone
+        .or_else(|| before.filter(|at| shows_absence(&events[*at], node)).last())
+        .or_else(|| after.find(|at| shows_absence(&events[*at], node)))
+}
+
+/// Whether evidence beyond this event belongs to another absence of `node`.
+fn shows_presence(record: &EventRecord, node: &str) -> bool {
+    match &record.details {
+        Event::NotAlone | Event::DaemonStarted { .. } => true,
+        Event::PeerUp | Event::PeerRunning { .. } | Event::RingReachable => {
+            record.node.as_deref() == Some(node)
         }
+        Event::Install { joined, .. } => joined.iter().any(|name| name == node),
+        _ => false,
     }
-    found
+}
+
+fn shows_absence(record: &EventRecord, node: &str) -> bool {
+    record.node.as_deref() == Some(node)
+        && matches!(
+            record.details,
+            Event::PeerDown { .. }
+                | Event::PeerGone
+                | Event::PeerFailed
+                | Event::PeerLeaving
+                | Event::PeerLeft
+                | Event::PeerRestarted { .. }
+                | Event::RingUnreachable { .. }
+                | Event::ConfigDiffers { .. }
+                | Event::DuplicatePeer { .. }
+                | Event::Fenced
+        )
+}
+
+/// An event as a cause. A node that is left alone cannot tell its peers' failure from that of its own network.
+fn cause_text(events: &[EventRecord], at: usize) -> String {
+    let record: &EventRecord = &events[at];
+    // A takeover proves a working network, and so does a peer's word that it is leaving.
+    let proves_network = |later: &EventRecord| {
+        matches!(
+            later.details,
+            Event::ResourceStarted { .. } | Event::PeerLeaving | Event::PeerLeft | Event::PeerGone
+        )
+    };
+    let mut following = events[at..]
+        .iter()
+        .take_while(|later| elapsed_ms(record, later) < EVIDENCE_DELAY_MAX_MS && !proves_network(later));
+    let is_alone =
+        |later: &EventRecord| matches!(&later.details, Event::Install { members, .. } if members.len() == 1);
+    let is_cut_off: bool = matches!(record.details, Event::PeerDown { .. })
+        && following.clone().any(is_alone)
+        && following.any(|later| matches!(later.details, Event::QuorumLost { .. }));
+    if is_cut_off { format!("{CUT_OFF}: {}", record.message()) } else { record.message().to_string() }
 }
 
 /// Whether an event is a step from the loss of `node` to the takeover of its resources.
@@ -143,5 +179,21 @@ fn takeover_steps(
         let is_of_lease = matches!(events[*at].details, Event::Announce { .. } | Event::LeaseGained);
         is_takeover_step(&events[*at], node) && (*at < next || !is_of_lease)
     };
-    (begin..end.max(install + 1)).filter(is_step).collect()
+    (begin.min(install)..end.max(install + 1)).filter(is_step).collect()
+}
+
+/// What the node `own` cannot know, if its events end without quorum.
+pub fn caveat(events: &[EventRecord], own: &str) -> Option<String> {
+    (!has_quorum(events))
+        .then(|| format!("{own} has no quorum, so it cannot know what the absent nodes have done since"))
+}
+
+/// Whether a node has quorum after these events.
+fn has_quorum(events: &[EventRecord]) -> bool {
+    let last: Option<bool> = events.iter().rev().find_map(|record| match record.details {
+        Event::QuorumGained { .. } => Some(true),
+        Event::QuorumLost { .. } | Event::DaemonStarted { graceful: false, .. } => Some(false),
+        _ => None,
+    });
+    last.unwrap_or(true)
 }

@@ -2,10 +2,13 @@
 
 use ringbeat_control::{Event, EventRecord};
 
-use super::{Change, evidence, takeover_steps};
+use super::{CUT_OFF, Change, cause_text, evidence, takeover_steps};
 
 /// Resource events in one timeline, so that a node with a thousand resources still fits a screen.
 const MOVES_MAX: usize = 10;
+/// The cause of an absence for which a node has no evidence of its own.
+pub(super) const NO_EVIDENCE: &str =
+    "answered heartbeats, but could not stay a member; check the firewalls, and its links to the other nodes";
 
 /// The last `count` changes of `node` as the events of `own` show them, newest first.
 pub fn node_changes(events: &[EventRecord], node: &str, own: &str, count: usize) -> Vec<Change> {
@@ -42,18 +45,17 @@ fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> 
     let is_fenced = steps.iter().any(|at| events[*at].details == Event::Fenced);
     let how = match (&events[cause].details, is_fenced) {
         (_, true) => "was fenced",
-        (Event::PeerLeaving, false) => "left the cluster",
+        (Event::PeerLeaving | Event::PeerLeft, false) => "left the cluster",
         _ => "was lost",
     };
     let then = if back.is_some() { "has rejoined" } else { "has not rejoined" };
-    let cause = if cause == at {
-        format!(
-            "{node} answered heartbeats, but could not stay a member; check the firewalls, and its links to the other nodes"
-        )
+    let cause = if cause == at { format!("{node} {NO_EVIDENCE}") } else { cause_text(events, cause) };
+    let summary: String = if cause.starts_with(CUT_OFF) && !is_fenced {
+        format!("this node lost contact with {node}, which {then}")
     } else {
-        events[cause].message().to_string()
+        format!("{node} {how} and {then}")
     };
-    Some(Change::new(events, steps, format!("{node} {how} and {then}"), cause))
+    Some(Change::new(events, steps, summary, cause))
 }
 
 /// A node sees its own absence as a start of its daemon, or as the loss of quorum.
@@ -97,13 +99,13 @@ fn own_change(events: &[EventRecord], at: usize) -> Option<Change> {
                 events,
                 steps,
                 format!("{node} lost quorum{then}"),
-                events[cause].message().to_string(),
+                cause_text(events, cause),
             ));
         }
         _ => return None,
     };
     let text = match cause {
-        Some(cause) => events[cause].message().to_string(),
+        Some(cause) => cause_text(events, cause),
         None if at == 0 => "the log begins with this start".to_owned(),
         None => "the daemon before it did not shut down cleanly (a crash, a reset or fencing)".to_owned(),
     };

@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 
 use ringbeat_control::{Event, EventRecord, ScriptEvent};
 
-use super::{Change, NO_CAUSE, elapsed_ms, evidence, takeover_steps};
+use super::{Change, NO_CAUSE, cause_text, elapsed_ms, evidence, has_quorum, takeover_steps};
 use crate::event_filter::is_of_resource;
+use crate::marks::{BAN, MOVE};
 
 /// The coordinator acts within this time, in ms, of the event that it reacts to.
 const REACTION_MS: f64 = 2000.0;
 /// Events further apart than this, in ms, are separate changes unless an action is pending.
 const PAUSE_MS: f64 = 60_000.0;
+/// The event of a check travels in a health report, up to this much later than its attribute, in ms.
+const REPORT_DELAY_MS: f64 = 500.0;
 
 /// The events of one change, as indices.
 struct Episode {
@@ -23,7 +26,23 @@ struct Episode {
 
 /// The last `count` changes of these resources, newest first.
 pub fn resource_changes(events: &[EventRecord], names: &[String], count: usize) -> Vec<Change> {
-    episodes(events, names).iter().rev().take(count).map(|episode| explain(events, episode)).collect()
+    let all: Vec<Episode> = episodes(events, names);
+    let real = (0..all.len()).rev().filter(|at| !is_refuted(events, &all[*at], all.get(at + 1)));
+    real.take(count).map(|at| explain(events, &all[at])).collect()
+}
+
+/// Whether a node has only assumed an outage: its holder came back, and nothing had to be started.
+fn is_refuted(events: &[EventRecord], episode: &Episode, next: Option<&Episode>) -> bool {
+    if !episode.events.iter().all(|at| matches!(events[*at].details, Event::ResourceNowhere { .. })) {
+        return false;
+    }
+    let is_return = |at: &usize| matches!(&events[*at].details, Event::Install { joined, .. } if joined.iter().any(|node| episode.holders.contains(node)));
+    let Some(back) = (episode.events[0]..events.len()).find(is_return) else { return false };
+    let Some(next) = next.map(|next| next.events[0]) else { return true };
+    let is_start: bool = matches!(&events[next].details, Event::Ordered { action, .. } if action == "start");
+    let has_other_loss: bool =
+        (back..next).any(|at| matches!(&events[at].details, Event::Install { left, .. } if !left.is_empty()));
+    next > back && (!is_start || has_other_loss)
 }
 
 /// An event that can make the coordinator move any resource.
@@ -69,13 +88,18 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
         if !is_shown(event) || !names.iter().any(|name| is_of_resource(record, name)) {
             continue;
         }
+        // A node without quorum plans for itself alone, while the resource may serve on another.
+        let is_over = || events[at..].iter().any(|later| matches!(later.details, Event::QuorumGained { .. }));
+        if matches!(event, Event::ResourceNowhere { .. }) && !has_quorum(&events[..at]) && is_over() {
+            continue;
+        }
         let last = episodes.last().and_then(|episode| episode.events.last()).copied();
         let is_new = last.is_none_or(|last| {
             let before = &events[last];
             let is_settled = is_start(&before.details) || matches!(&before.details, Event::Done { action } if action == "promote");
             let is_stop = matches!(event, Event::Ordered { action, .. } if matches!(action.as_str(), "stop" | "demote" | "migrate_to"));
             pending.is_empty()
-                && (is_triggered || elapsed_ms(before, record) > PAUSE_MS || is_settled && (is_stop || is_failure(event)))
+                && (is_triggered || elapsed_ms(before, record) > PAUSE_MS || elapsed_ms(before, record) > REPORT_DELAY_MS && score_changes(events, last + 1, at).next().is_some() || is_settled && (is_stop || is_failure(event) || matches!(event, Event::ResourceNowhere { .. })))
         });
         if is_new {
             let holders = running.values().map(|node: &&str| (*node).to_owned()).collect();
@@ -113,12 +137,24 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
         let evidence = evidence(events, install, node).unwrap_or(install);
         steps.extend(takeover_steps(events, (evidence, install, last), node));
         Some(evidence)
-    } else {
+    } else if matches!(&events[first].details, Event::Ordered { reason, .. } if is_logged_shutdown(reason)) {
         trigger(events, episode)
+    } else {
+        // One cause can lead to several moves in a row, as the nodes' checks report one by one.
+        let widened = || Episode {
+            events: episode.events.clone(),
+            holders: Vec::new(),
+            after: (0..episode.after)
+                .rfind(|at| elapsed_ms(&events[*at], &events[first]) > REACTION_MS)
+                .map_or(0, |at| at + 1),
+        };
+        nearest_cause(events, episode)
+            .or_else(|| later_shutdown(events, episode))
+            .or_else(|| nearest_cause(events, &widened()))
     };
     steps.extend(cause);
     let cause = match (cause, &events[first].details) {
-        (Some(at), _) => events[at].message().to_string(),
+        (Some(at), _) => cause_text(events, at),
         (None, Event::Ordered { reason, .. } | Event::ResourceNowhere { reason }) => reason.clone(),
         (None, _) => NO_CAUSE.to_owned(),
     };
@@ -128,15 +164,64 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
     let mut failed_starts = since_start.filter(
         |it| matches!(&it.details, Event::ResourceFailed { action: Some(action), .. } if action == "start"),
     );
-    Change::new(events, steps, failed_starts.next().unwrap_or(&events[last]).message().to_string(), cause)
+    let end: &EventRecord = failed_starts.next().unwrap_or(&events[last]);
+    let summary: String = match (&end.details, &end.resource) {
+        (Event::ResourceNowhere { .. }, Some(name)) if !has_quorum(&events[..last]) => {
+            format!("this node has no quorum, and cannot know whether {name} runs elsewhere")
+        }
+        _ => end.message().to_string(),
+    };
+    Change::new(events, steps, summary, cause)
+}
+
+fn nearest_cause(events: &[EventRecord], episode: &Episode) -> Option<usize> {
+    let trigger: Option<usize> = trigger(events, episode);
+    let is_nearer = |at: &usize| {
+        trigger.is_none_or(|trigger| elapsed_ms(&events[trigger], &events[*at]) > REPORT_DELAY_MS)
+    };
+    // After a command, a check may fail because an earlier member of the group has stopped. `failed_track` has found no reason that names it.
+    let first: &EventRecord = &events[episode.events[0]];
+    let follows_command: bool = matches!(&first.details, Event::Ordered { reason, .. } if is_of_command(reason))
+        && trigger.is_none_or(|at| matches!(events[at].details, Event::ConfigChanged { .. }));
+    let is_consequence =
+        |at: &usize| follows_command && ScriptEvent::of(&events[*at]) == Some(ScriptEvent::TrackFailed);
+    score_changes(events, episode.after, episode.events[0])
+        .filter(|at| !is_consequence(at))
+        .find(is_nearer)
+        .or(trigger)
+}
+
+/// Whether an action's reason is a move, a ban, a drill, a standby or a stop that was asked for.
+fn is_of_command(reason: &str) -> bool {
+    let is_mark: bool =
+        [MOVE, BAN, "cli-", "drill"].iter().any(|prefix| reason.contains(&format!("(location {prefix}")));
+    is_mark || ["standby", "target_role", "stop_all_resources"].iter().any(|words| reason.contains(words))
+}
+
+/// The results of checks and the clean-ups, from `after` on, to which the event at `reaction` can be the response.
+fn score_changes(events: &[EventRecord], after: usize, reaction: usize) -> impl Iterator<Item = usize> {
+    let is_near = move |at: &usize| elapsed_ms(&events[*at], &events[reaction]).abs() < REPORT_DELAY_MS;
+    let near =
+        (after..reaction).rev().take_while(is_near).chain((reaction..events.len()).take_while(is_near));
+    near.filter(move |at| match ScriptEvent::of(&events[*at]) {
+        Some(
+            ScriptEvent::TrackFailed
+            | ScriptEvent::TrackPassed
+            | ScriptEvent::PingFailed
+            | ScriptEvent::PingPassed,
+        ) => true,
+        Some(ScriptEvent::Cleanup) => *at < reaction,
+        _ => false,
+    })
 }
 
 /// The failure of the track that the first action names, with that action's reason. The two reports travel separately.
 fn failed_track<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize, &'e str)> {
     let first = &events[episode.events[0]];
     let is_near = |at: &usize| elapsed_ms(first, &events[*at]).abs() < REACTION_MS;
-    let failures = (episode.after..events.len())
-        .filter(|at| ScriptEvent::of(&events[*at]) == Some(ScriptEvent::TrackFailed));
+    let failures = (episode.after..events.len()).filter(|at| {
+        matches!(ScriptEvent::of(&events[*at]), Some(ScriptEvent::TrackFailed | ScriptEvent::PingFailed))
+    });
     failures.filter(|at| events[*at].node == first.node).filter(is_near).find_map(|at| {
         let (failure, _) = events[at].text.as_ref()?.split_once(" on ")?;
         episode.events.iter().find_map(|step| match &events[*step].details {
@@ -192,6 +277,18 @@ fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize,
 /// by a shutdown, so the log has no other evidence.
 fn is_logged_shutdown(reason: &str) -> bool {
     ["is shutting down", "wants to leave"].iter().any(|ending| reason.ends_with(ending))
+}
+
+/// The shutdown of the node on which the change began. Its peers learn of it only after its resources have stopped.
+fn later_shutdown(events: &[EventRecord], episode: &Episode) -> Option<usize> {
+    let first: &EventRecord =
+        episode.events.iter().map(|at| &events[*at]).find(|record| record.node.is_some())?;
+    let last: &EventRecord = &events[*episode.events.last()?];
+    let mut following =
+        (episode.events[0]..events.len()).take_while(|at| elapsed_ms(last, &events[*at]) < REACTION_MS);
+    following.find(|at| {
+        matches!(events[*at].details, Event::PeerLeaving | Event::PeerLeft) && events[*at].node == first.node
+    })
 }
 
 /// The latest event right before the change that can have caused it.

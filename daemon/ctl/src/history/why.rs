@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use jiff::Timestamp;
-use ringbeat_admin::why::{Change, HistoryQuery, NodeHistory, join};
+use ringbeat_admin::why::{Change, HistoryQuery, NodeHistory, caveat, join};
 use ringbeat_control::text::printable;
 use ringbeat_control::{Event, EventRecord};
 use serde::Serialize;
@@ -49,6 +49,9 @@ struct Answer<'a> {
     missing: Vec<String>,
     /// Newest first.
     changes: Vec<Change>,
+    /// What the asked node cannot know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    caveat: Option<String>,
     /// The node that has prepared the takeover of this floating IP.
     #[serde(skip_serializing_if = "Option::is_none")]
     successor: Option<String>,
@@ -91,6 +94,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &WhyOptions) -> Result<(), Fai
     let mut answer = Answer {
         name,
         subject: "resource",
+        caveat: caveat(&events, &own),
         seen_from: own,
         logs: Vec::new(),
         missing: Vec::new(),
@@ -128,6 +132,14 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &WhyOptions) -> Result<(), Fai
 
 /// A name without any event is an error unless it is configured.
 fn check_resource(cluster: &Cluster<'_>, name: &str, nodes: &[String]) -> Result<(), Failure> {
+    if cluster.client().is_err() {
+        return Err(Failure::Wish {
+            what: format!(
+                "the event log has no change of {name}, and groups and clones are unknown while the daemon is down"
+            ),
+            help: "for a group or clone, name a member".to_owned(),
+        });
+    }
     let Ok(desired) = cluster.desired() else { return Ok(()) };
     let known = desired.resources.iter().map(|it| &it.name);
     let known =
@@ -147,7 +159,8 @@ fn render(answer: &Answer<'_>, timelines: usize, screen: Screen) -> String {
     } else {
         format!(" Not read: {}.", answer.missing.join(", "))
     };
-    let source = format!("As recorded on {}.{missing}", answer.logs.join(", "));
+    let caveat: String = answer.caveat.as_ref().map(|caveat| format!(" {caveat}.")).unwrap_or_default();
+    let source = format!("As recorded on {}.{missing}{caveat}", answer.logs.join(", "));
     let source = printable(&source);
     if answer.changes.is_empty() {
         return format!("There is no change of {name}. {source}\n");
