@@ -61,8 +61,8 @@ pub(super) fn skip_unready(
     for step in steps.iter_mut().filter(|step| step.result == StepResult::Planned) {
         let reason: Option<String> = starts(step).find_map(|(name, node)| {
             let why: String = obstacle(&report, name, node).or_else(|| {
-                let home: &String = step.homes.get(name).filter(|home| *home != node)?;
-                forecaster.failing_check(name, node, home)
+                let moves: bool = step.homes.get(name).is_some_and(|home| home != node);
+                if moves { forecaster.failing_check(name, node) } else { None }
             })?;
             Some(format!("{name}: {node} is not ready for it: {why}"))
         });

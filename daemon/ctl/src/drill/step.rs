@@ -209,6 +209,7 @@ impl DrillStep {
             }
             (
                 Event::ResourceFailed { .. }
+                | Event::ServiceDied { .. }
                 | Event::FencingFailed { .. }
                 | Event::PeerDown { .. }
                 | Event::PeerGone,

@@ -15,15 +15,17 @@ use crate::mutation::Mutation;
 use crate::policy::desired::OperationPhase::{
     Blocked, Cancelled, Done, NotStarted, NotStopped, Requested, Starting, Stopped, Stopping,
 };
-use crate::policy::desired::{Desired, OperationKind, OperationPhase, Role, StoredOperation};
+use crate::policy::desired::{Desired, Kind, OperationKind, OperationPhase, Role, StoredOperation};
 use crate::policy::plan::{Plan, Task};
 use crate::policy::scene::{holders, is_promotable, settle};
 use crate::policy::signal::{DrillScripts, NodeSignal, SignalKind};
 use crate::policy::status::Status;
 
 const SECOND: u64 = 1_000_000_000;
-/// The resources have to run for so long, because a service may exit right after its start.
+/// The resources have to run for so long.
 const DWELL_NS: u64 = SECOND;
+/// No agent vouches for the start of a service or a unit. An exit within this time counts towards a crash loop.
+const SERVICE_DWELL_NS: u64 = 10 * SECOND;
 /// The command has so long to ask for the fencing.
 const FENCING_WAIT_NS: u64 = 4 * SECOND;
 /// A fenced node that joins later gets no resource back, because that would come as a surprise.
@@ -257,7 +259,9 @@ impl DrillStep<'_> {
                 (name.clone(), serving.unwrap_or_default())
             };
             match self.move_state(&self.operation.homes.keys().map(placed).collect(), clock) {
-                _ if self.facts.members != self.facts.nodes => MoveState::Failed,
+                _ if self.facts.members != self.facts.nodes || self.has_failed_anywhere() => {
+                    MoveState::Failed
+                }
                 MoveState::Arrived if there().any(|it| it.role.is_active()) && self.plan.is_idle() => {
                     MoveState::Failed
                 }
@@ -282,9 +286,28 @@ impl DrillStep<'_> {
         };
         clock.arrived_ns = (state == MoveState::Arrived).then(|| clock.arrived_ns.unwrap_or(now_ns));
         match clock.arrived_ns {
-            Some(at_ns) => (now_ns >= at_ns + DWELL_NS).then_some(true),
+            Some(at_ns) => (now_ns >= at_ns + self.dwell_ns()).then_some(true),
             None => (state == MoveState::Failed || self.has_timed_out(clock)).then_some(false),
         }
+    }
+
+    fn has_failed_anywhere(&self) -> bool {
+        self.status.nodes.iter().any(|node| {
+            node.signal(&SignalKind::DrillScripts.name())
+                == Some(NodeSignal::DrillScripts(DrillScripts::Failed))
+        })
+    }
+
+    fn dwell_ns(&self) -> u64 {
+        let mut tested = self
+            .configured
+            .resources
+            .iter()
+            .filter(|resource| self.operation.homes.contains_key(&resource.name));
+        let has_service: bool = tested.any(|resource| {
+            matches!(self.configured.whole(resource).kind, Some(Kind::Service | Kind::Systemd))
+        });
+        if has_service { SERVICE_DWELL_NS } else { DWELL_NS }
     }
 
     /// The controller counts a power-off only once its target is silent. No other node may have gone with it.
