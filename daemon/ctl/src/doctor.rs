@@ -1,10 +1,11 @@
 //! `ringbeat doctor`: fetches what the checks of `ringbeat_admin::doctor` need, and prints their findings. It changes nothing.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use ringbeat_admin::doctor::{self, Finding, Health, NodeCheck};
-use ringbeat_admin::snapshot::SnapshotDetails;
+use ringbeat_admin::snapshot::{SnapshotDetails, witness};
 use ringbeat_admin::stored;
 use ringbeat_config::Config;
 use ringbeat_control::admin::AdminAction;
@@ -19,9 +20,23 @@ use crate::render;
 /// Makes all checks and prints them; an error if one is bad.
 pub(crate) fn run(config: &Path, socket: &Path, output: Output) -> Result<Exit, Failure> {
     let findings = examine(config, socket);
-    output.value(findings.as_slice(), render::findings)?;
+    output.value(findings.as_slice(), |findings, screen| {
+        render::findings(findings, screen) + &summary(findings)
+    })?;
     let is_bad = findings.iter().any(|finding| finding.health == Health::Bad);
     Ok(if is_bad { Exit::Error } else { Exit::Fine })
+}
+
+/// The last line, for a reader who skips the others.
+fn summary(findings: &[Finding]) -> String {
+    let problems = findings.iter().filter(|finding| finding.health != Health::Good);
+    let checks: BTreeSet<&str> = problems.clone().map(|finding| finding.check.as_str()).collect();
+    let checks: String = crate::table::one_line(&Vec::from_iter(checks).join(", "));
+    match problems.count() {
+        0 => "No problems found.\n".to_owned(),
+        1 => format!("1 problem found ({checks}).\n"),
+        count => format!("{count} problems found ({checks}).\n"),
+    }
 }
 
 /// Makes all checks.
@@ -72,7 +87,10 @@ fn ask_cluster(
     findings.extend(doctor::kernel_findings(&status.kernel));
     let mut readiness = Vec::new();
     match client.snapshot() {
-        Ok(snapshot) => {
+        Ok(mut snapshot) => {
+            if witness::is_witness(&snapshot) {
+                witness::adopt_problems(&mut snapshot, &others.clone().unwrap_or_default());
+            }
             findings.extend(doctor::cluster_findings(&snapshot, config));
             findings.extend(desired.and_then(|desired| doctor::client_network_finding(&snapshot, desired)));
             readiness = doctor::readiness_findings(&snapshot, &SnapshotDetails::fetch(&mut client)?);

@@ -7,6 +7,7 @@ use ringbeat_control::{
 
 use super::reachability::{isolation, ports, ring_ports, slow_link};
 use super::{Finding, Health};
+use crate::snapshot::CLUSTER_STOPPED;
 use crate::states::{PeerState, is_up, peer_state};
 
 /// Resources that get a finding of their own. The snapshot's problems count the rest.
@@ -78,16 +79,18 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
     }
     let start = format!("run `systemctl start ringbeatd` on {name}");
     let state = peer.map_or(Some(PeerState::Unknown), |peer| peer_state(&peer.state));
+    // After a fencing, the detector may still hold the state that led to it.
+    let is_fenced: bool = node.state == MemberState::Fenced;
     let (health, found, advice) = match state {
         Some(PeerState::Left | PeerState::Leaving) => {
             (Health::Warning, "was shut down cleanly".to_owned(), start)
         }
-        Some(PeerState::Gone) => (
+        Some(PeerState::Gone) if !is_fenced => (
             Health::Bad,
             "is up, but its daemon exited".to_owned(),
             format!("read `journalctl -u ringbeatd` there, then {start}"),
         ),
-        Some(PeerState::Stalled | PeerState::Failed) => (
+        Some(PeerState::Stalled | PeerState::Failed) if !is_fenced => (
             Health::Bad,
             "is up, but its daemon is stalled".to_owned(),
             format!("check CPU, memory and disks on {name}"),
@@ -111,14 +114,16 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
                 ),
             ),
         },
-        _ if node.state == MemberState::Fenced => (
+        _ if is_fenced => (
             Health::Bad,
             "was fenced".to_owned(),
-            format!("`ringbeat why {name}` shows the cause; fix it, then power {name} on"),
+            format!(
+                "`ringbeat why {name}` shows the cause; fix it, then power {name} on; if it is on, check its daemon and its links"
+            ),
         ),
         Some(PeerState::Unknown) => {
             let advice = format!(
-                "{start}; if it runs, check the cables, the authkey and that UDP port {} is open",
+                "check its power, and {start}; if it runs, check the cables, the authkey, that UDP port {} is open, and its CPU and memory",
                 ports(&snapshot.links)
             );
             (Health::Bad, "has not answered since this daemon started".to_owned(), advice)
@@ -126,7 +131,9 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
         _ => (
             Health::Bad,
             "is down: it answers on no link".to_owned(),
-            format!("check its power and its links; `ringbeat why {name}` shows when it was lost"),
+            format!(
+                "check its power and its links, or {start}; `ringbeat why {name}` shows when it was lost"
+            ),
         ),
     };
     Finding::new("nodes", health, format!("{name} {found}"), advice)
@@ -137,14 +144,15 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Opti
     let open_ring =
         format!("open the ring's UDP port{ring} on all nodes, and check that `cipher` is the same on all");
     let (check, advice) = match problem.code.as_str() {
-        "node_lost"
-        | "node_fenced"
-        | "node_offline"
-        | "fence_device_failed"
-        | "link_down"
-        | "link_degraded"
-        | "failover_not_ready"
+        "node_lost" | "node_fenced" | "node_offline" | "link_down" | "link_degraded" | "link_flapping"
         | "daemon_warning" => return None,
+        "failover_not_ready" | "fence_device_failed" if snapshot.failover.known => return None,
+        "fence_device_failed" => ("fence devices", "check the device, its address and its credentials"),
+        "failover_not_ready" => ("readiness", "run `ringbeat doctor` on a node that runs resources"),
+        "node_unreported" => ("nodes", "run doctor again"),
+        "start_blocked" => ("resources", "remove that cause before you clean up"),
+        "check_failed" => ("checks", "repair what the check tests; `ringbeat events` shows its error"),
+        "disk_failing" => (super::STATE_DISK, "read `dmesg` there, and repair the disk or its file system"),
         "no_quorum" if isolation(snapshot).is_some() => (
             "quorum",
             "run `ringbeat mon -1` on another node first: the others may have quorum; `ringbeat cluster recover --help` covers nodes that are gone for good",
@@ -177,6 +185,9 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Opti
             ("takeover", "fix the cause of any error; the daemon repeats the step by itself")
         }
         "operation_pending" => ("operations", "`ringbeat mon` shows its progress"),
+        "resources_stopped" if problem.text.starts_with(CLUSTER_STOPPED) => {
+            ("resources", "run `ringbeat cluster start --all`")
+        }
         "resources_stopped" => ("resources", "run `ringbeat property unset stop_all_resources`"),
         "node_standby" => ("nodes", "when the work is done, run `ringbeat node unstandby NODE`"),
         "node_maintenance" => ("nodes", "when the work is done, run `ringbeat node unmaintenance NODE`"),

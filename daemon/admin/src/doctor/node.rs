@@ -15,8 +15,10 @@ use crate::event_log::time_of;
 pub(super) const SETTINGS: &str = "settings";
 /// Loss is measured over this time, because the counters also hold every past outage of a peer.
 const WINDOW: Duration = Duration::from_secs(1);
-/// Events that are searched for missed deadlines, and their greatest age.
-const EVENTS_MAX: u32 = 300;
+const LOSS_ADVICE: &str = "check the cable, the switch port and the error counters of `ip -s link`";
+/// So many missed timeouts are only a note, unless the link was down.
+const LATE_MAX: usize = 2;
+/// The greatest age of an outage that counts.
 const EVENT_AGE_MAX: SignedDuration = SignedDuration::from_hours(1);
 
 /// What one node's daemon reports about itself.
@@ -29,6 +31,7 @@ pub struct NodeCheck {
     stats: Stats,
     recent: Vec<EventRecord>,
     log: EventLogReport,
+    host: Vec<Finding>,
 }
 
 impl NodeCheck {
@@ -39,12 +42,29 @@ impl NodeCheck {
     pub fn take(client: &mut Client) -> Result<Self, ClientError> {
         let before = client.detailed_links()?;
         std::thread::sleep(WINDOW);
-        let (links, now) = ([before, client.detailed_links()?], Timestamp::now());
-        let mut recent = client.events(None, Some(EVENTS_MAX))?;
-        recent.retain(|event| now.duration_since(time_of(event)) < EVENT_AGE_MAX);
+        let links: [Vec<DetailedLinkReport>; 2] = [before, client.detailed_links()?];
+        let events: Vec<EventRecord> = client.events(None, None)?;
+        let check =
+            Self::new(client.status()?, links, client.stats()?, events, Timestamp::now().as_millisecond());
         // An older daemon has no log.
-        let log = client.ask(Request::EventLog).unwrap_or_default();
-        Ok(Self { status: client.status()?, links, stats: client.stats()?, recent, log })
+        Ok(Self {
+            log: client.ask(Request::EventLog).unwrap_or_default(),
+            host: super::host::host_findings(),
+            ..check
+        })
+    }
+
+    /// From a daemon's answers alone. `links` are those at the start and at the end of the window.
+    pub fn new(
+        status: Status,
+        links: [Vec<DetailedLinkReport>; 2],
+        stats: Stats,
+        mut recent: Vec<EventRecord>,
+        wall_ms: i64,
+    ) -> Self {
+        let now = Timestamp::from_millisecond(wall_ms).unwrap_or_default();
+        recent.retain(|event| event.link.is_some() && now.duration_since(time_of(event)) < EVENT_AGE_MAX);
+        Self { status, links, stats, recent, log: EventLogReport::default(), host: Vec::new() }
     }
 
     /// The problems of this node, and one entry with its settings.
@@ -52,6 +72,7 @@ impl NodeCheck {
         let mut findings = vec![Finding::good(SETTINGS, self.settings())];
         for (before, link) in self.links[0].iter().zip(&self.links[1]) {
             self.check_link(before, link, &mut findings);
+            findings.extend(self.past_outages(link));
         }
         if self.links[1].len() == 1 {
             let found = "there is only one heartbeat link, so one cable or switch can split the cluster";
@@ -63,7 +84,7 @@ impl NodeCheck {
             ));
         }
         findings.extend(super::datapath::problems(&self.links[1]));
-        findings.extend(super::host::host_findings());
+        findings.extend(self.host.iter().cloned());
         findings.extend(self.stalls());
         findings
             .extend(kernel_findings(&self.status.kernel).into_iter().filter(|it| it.health != Health::Good));
@@ -132,12 +153,7 @@ impl NodeCheck {
             let is_member = self.status.view.as_ref().is_some_and(|view| view.members.contains(&peer.name));
             let (sent, lost) =
                 (peer.sent.saturating_sub(earlier.sent), peer.lost.saturating_sub(earlier.lost));
-            let is_recovery = |event: &&EventRecord| {
-                event.details == Event::LinkUp { cause: LinkUpCause::Recovered }
-                    && (event.link, event.node_id) == (Some(link.id), Some(peer.id))
-            };
-            let missed = self.recent.iter().filter(is_recovery).count();
-            let lossy = "check the cable, the switch port and the error counters of `ip -s link`";
+
             // An absent node has a finding of its own. One heartbeat may still be on its way.
             if !is_member {
             } else if lost > 1 && lost * 10 < sent * 9 {
@@ -148,7 +164,7 @@ impl NodeCheck {
                         (lost * 100).div_ceil(sent),
                         peer.name
                     ),
-                    lossy,
+                    LOSS_ADVICE,
                 );
             } else if matches!(peer.state, EdgeState::Down | EdgeState::Unknown) {
                 let advice = format!(
@@ -156,14 +172,41 @@ impl NodeCheck {
                     link.port
                 );
                 warn("links", format!("{name} gets no heartbeats from {}", peer.name), &advice);
-            } else if missed > 2 {
-                warn(
-                    "links",
-                    format!("{name} to {} missed its timeout {missed} times in the last hour", peer.name),
-                    lossy,
-                );
             }
         }
+    }
+
+    /// The outages of a link that are over. A peer's restart is none.
+    fn past_outages(&self, link: &DetailedLinkReport) -> Vec<Finding> {
+        let name: String = format!("link {} ({})", link.id, link.interface);
+        let count = |kind: Event, peer: Option<u8>| {
+            let events =
+                self.recent.iter().filter(|event| event.details == kind && event.link == Some(link.id));
+            events.filter(|event| peer.is_none() || event.node_id == peer).count()
+        };
+        let times = |count: usize| {
+            if count == 1 {
+                "once in the last hour".to_owned()
+            } else {
+                format!("{count} times in the last hour")
+            }
+        };
+        let warning = |found: String| Finding::new("links", Health::Warning, found, LOSS_ADVICE);
+        let mut findings: Vec<Finding> = Vec::new();
+        if let outages @ 1.. = count(Event::OwnLinkUp, None) {
+            findings.push(warning(format!("{name} was down {}", times(outages))));
+        }
+        for peer in &link.peers {
+            let [late, down]: [usize; 2] = [LinkUpCause::Recovered, LinkUpCause::Damped]
+                .map(|cause| count(Event::LinkUp { cause }, Some(peer.id)));
+            let found: String = format!("{name} to {} missed its timeout {}", peer.name, times(late + down));
+            if down > 0 || late > LATE_MAX {
+                findings.push(warning(found));
+            } else if late > 0 {
+                findings.push(Finding::good("links", found));
+            }
+        }
+        findings
     }
 
     /// A stall of half a deadline leaves little margin.

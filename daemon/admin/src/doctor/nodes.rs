@@ -28,7 +28,8 @@ fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) ->
         let health = if report.is_error { Health::Bad } else { Health::Warning };
         let finding = match report.of.as_str() {
             "" => unchecked("the daemon is too old to be checked from here"),
-            SETTINGS => Finding::good(SETTINGS, report.what),
+            crate::snapshot::witness::PROBLEMS => continue,
+            check @ (SETTINGS | "links") if report.hint.is_empty() => Finding::good(check, report.what),
             check => Finding::new(check, health, report.what, report.hint),
         };
         all.push((report.node, finding));

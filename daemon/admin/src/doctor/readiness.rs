@@ -23,6 +23,9 @@ pub fn readiness_findings(snapshot: &ClusterSnapshot, details: &SnapshotDetails)
             continue;
         };
         findings.extend(forecast.effects.is_empty().then(|| row(Health::Good, "no resource would move", "")));
+        if let Some(delay) = &forecast.delay {
+            findings.push(row(Health::Warning, delay, ""));
+        }
         findings.extend(forecast.effects.iter().map(|effect| {
             row(if effect.is_outage() { Health::Warning } else { Health::Good }, &effect.to_string(), "")
         }));
@@ -31,6 +34,15 @@ pub fn readiness_findings(snapshot: &ClusterSnapshot, details: &SnapshotDetails)
         "remove the cause; `ringbeat explain NAME` shows a resource's scores".clone_into(&mut last.advice);
     }
     findings.extend(drill_finding(details));
+    if forecasts.iter().any(|forecast| !forecast.effects.is_empty()) {
+        let found: &str = "untested: whether each node's firewall and traffic control let clients through";
+        findings.push(Finding::new(
+            "client access",
+            Health::Good,
+            found,
+            "no node can see that; keep a client connected during a drill",
+        ));
+    }
     findings
 }
 
@@ -80,7 +92,6 @@ pub fn client_network_finding(snapshot: &ClusterSnapshot, desired: &Desired) -> 
         "no ping check watches the network of {}, so only a lost carrier there moves it",
         address.name
     );
-    let advice =
-        "to move it after other faults there, add a [[reach]] for the gateway and a location rule on it";
+    let advice = "to fail over when a switch or router behind the port fails, add a [[reach]] for the gateway and a location rule on it";
     Some(Finding::new("client network", Health::Good, found, advice))
 }

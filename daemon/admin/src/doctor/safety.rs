@@ -2,7 +2,7 @@
 
 use ringbeat_config::Config;
 use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy};
+use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
 
 use super::{Finding, Health};
 use crate::edits::effective;
@@ -93,11 +93,27 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
         return Some(of_availability_first(config, desired));
     }
     if !desired.cluster.stonith_enabled {
-        let mut found =
-            "stonith_enabled = false: OCF, LSB and systemd resources are started while a lost node may still run them".to_owned();
-        if config.is_even_pair() {
-            found.push_str(", and addresses and services stop when one of the two nodes vanishes");
+        let mut risks: Vec<&str> = Vec::new();
+        let is_unleased = |resource: &Resource| {
+            desired.whole(resource).kind.is_some_and(|kind| {
+                effective(desired, &resource.name).fence.unwrap_or(kind.fence()) != Fence::Lease
+            })
+        };
+        if desired.resources.is_empty() || desired.resources.iter().any(is_unleased) {
+            risks.push("OCF, LSB and systemd resources are started while a lost node may still run them");
         }
+        if config.is_even_pair() {
+            risks.push("addresses and services stop when one of the two nodes vanishes");
+        } else if !is_majority(config) {
+            risks.push("addresses and services stop without a majority");
+        }
+        if risks.is_empty() {
+            return Some(Finding::good(
+                "fencing",
+                "disabled, and no configured resource needs it to fail over",
+            ));
+        }
+        let found: String = format!("stonith_enabled = false: {}", risks.join(", and "));
         let advice = "configure a [[fence_device]] for each node, and remove stonith_enabled = false";
         return Some(Finding::new("fencing", short, found, advice));
     }

@@ -159,7 +159,9 @@ impl TrialReport {
         }
         let (hours, minutes) = (self.watched_s / 3600, self.watched_s / 60 % 60);
         let advice = self.recommended_timeout_ms.map(|ms| {
-            format!("A timeout of {ms} ms would have been enough: interval_us = {}, count = 10.\n", ms * 100)
+            let resolution_ms: f64 = self.peers.iter().map(|peer| peer.resolution_ms).fold(0.0, f64::max);
+format!("A timeout of {ms} ms would have been enough: interval_us = {}, count = 10.\n\
+Outages shorter than the interval of {resolution_ms} ms can pass unseen; `ringbeat tune` tests shorter timeouts.\n", ms * 100)
         });
         format!(
             "\nHeartbeats of {hours} h {minutes} min:\n{}The longest stall was {:.1} ms. The timeout is {} ms.\n{}{}",

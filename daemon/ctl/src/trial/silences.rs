@@ -21,6 +21,8 @@ pub(super) struct PeerSilences {
     pub(super) longest_ms: f64,
     pub(super) outages: u64,
     pub(super) round_trip_max_ms: f64,
+    /// The heartbeat interval. A shorter outage can pass unseen.
+    pub(super) resolution_ms: f64,
 }
 
 pub(super) fn of_peers(snapshot: &ClusterSnapshot) -> Vec<PeerSilences> {
@@ -32,6 +34,7 @@ pub(super) fn of_peers(snapshot: &ClusterSnapshot) -> Vec<PeerSilences> {
         Some(PeerSilences {
             peer: it.peer.clone(),
             link: it.link,
+            resolution_ms: to_ms(interval_ns),
             heartbeats: it.silence.total(),
             silences: short.iter().map(|it| it.1).sum(),
             longest_ms: short.last().map_or(0.0, |it| it.0),
@@ -48,13 +51,13 @@ pub(super) fn stall_ms(snapshot: &ClusterSnapshot) -> f64 {
         / 1000.0
 }
 
-/// Twice the longest delay, rounded up. A peer is lost only on all links at once, so its best link counts.
+/// Twice the longest delay or the resolution, rounded up. A peer is lost only on all links at once, so its best link counts.
 pub(super) fn timeout_ms(peers: &[PeerSilences], stall_ms: f64) -> Option<u64> {
     let heard = || peers.iter().filter(|it| it.heartbeats > 0);
     let best_ms = |peer: &String| {
         heard()
             .filter(|it| it.peer == *peer)
-            .map(|it| it.longest_ms.max(it.round_trip_max_ms))
+            .map(|it| it.longest_ms.max(it.round_trip_max_ms).max(it.resolution_ms))
             .reduce(f64::min)
     };
     let worst_ms = heard().filter_map(|it| best_ms(&it.peer)).reduce(f64::max)?.max(stall_ms.min(OUTAGE_MS));
