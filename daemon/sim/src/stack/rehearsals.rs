@@ -39,7 +39,7 @@ fn quiet_drill(number: u64) -> Seed {
     let mut seed = Seed::quiet(number, 3, [FENCED, LEASED][number as usize % 2])
         .edit(0, |it| it.defaults.resource_stickiness = Some(Score::INFINITY));
     let command = if number.is_multiple_of(3) { Command::FencingDrill(0) } else { Command::Drill(0, 2) };
-    (seed.story.deeds, seed.plan.trouble_ns) = (vec![(1000 * MS, Deed::Command(1, command))], 9000 * MS);
+    (seed.story.deeds, seed.plan.trouble_ns) = (vec![(1000 * MS, Deed::Command(1, command))], 19_000 * MS);
     seed
 }
 

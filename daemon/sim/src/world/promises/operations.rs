@@ -23,6 +23,8 @@ use crate::world::plan::MS;
 const JOIN_WAIT_NS: u64 = 40_000 * MS;
 /// A healthy cluster takes the next step of an operation within this time.
 const STEP_NS: u64 = 5000 * MS;
+/// A drill watches a service for so long.
+const DWELL_NS: u64 = 10_000 * MS;
 
 fn runs(world: &World, slot: u8, resource: &Resource) -> bool {
     match resource.address() {
@@ -163,7 +165,10 @@ pub(crate) fn stuck(world: &World) -> Option<Broken> {
     if pending(world).any(|(_, it)| it.name == OperationName::Recover && it.id.is_none()) {
         return None;
     }
-    let (slot, operation) = pending(world).find(|(_, it)| {
+    let is_dwelling = |name: &OperationName| {
+        matches!(name, OperationName::Drill(..)) && world.now_ns < world.facts.changed_ns + STEP_NS + DWELL_NS
+    };
+    let (slot, operation) = pending(world).filter(|(_, operation)| !is_dwelling(&operation.name)).find(|(_, it)| {
         matches!(&it.progress, AdminProgress::Waiting(why) if !matches!(why, WaitReason::Host(_) | WaitReason::Join(_)))
     })?;
     Some(("operation_ends", format!("{slot} has {operation:?}")))
