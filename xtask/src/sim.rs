@@ -60,6 +60,8 @@ enum Simulator {
     Outages,
     /// The same with maintenance, unmanaged resources, drills and cluster stops
     Holds,
+    /// What `mon`, readiness, `doctor` and `why` say of incidents
+    Statements,
 }
 
 impl Simulator {
@@ -72,6 +74,7 @@ impl Simulator {
             Self::Failover => "odd_agents_and_builds_keep_their_promises",
             Self::Outages => "outages_keep_their_promises",
             Self::Holds => "holds_keep_their_promises",
+            Self::Statements => "statements_are_true",
             Self::Stack => "the_stack_keeps_its_promises",
         }
     }

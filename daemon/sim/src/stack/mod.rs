@@ -12,6 +12,7 @@ mod mutants;
 mod operations;
 mod outages;
 mod pauses;
+mod protection;
 mod readiness;
 mod rehearsals;
 mod released_status;
@@ -20,6 +21,7 @@ mod saved_state;
 mod scenes;
 mod scripts;
 mod startup;
+mod statements;
 mod survivors;
 mod takeovers;
 

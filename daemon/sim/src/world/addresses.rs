@@ -126,7 +126,7 @@ impl World {
         let host = &mut self.upper.machines[usize::from(slot)].host;
         match command {
             Command::Add(Addition { ticket, placement, .. })
-                if fails || placement.ifindex != host.ifindex =>
+                if fails || host.is_family_off || placement.ifindex != host.ifindex =>
             {
                 return Some(Report::Added { ticket, result: Err("netlink refuses".to_owned()), stamp_ns });
             }

@@ -120,7 +120,13 @@ impl World {
     /// The request has reached the failover thread.
     pub(crate) fn begin_operation(&mut self, slot: u8, request: &AdminRequest) {
         let before = self.daemon(slot).failover.controller().operations(None);
-        let by = Requester { author: "somebody".to_owned(), reason: String::new() };
+        let reason: String = match request {
+            AdminRequest::Drill(..) if self.statements.are_judged() => "cluster drill".to_owned(),
+            AdminRequest::StopCluster if self.statements.are_judged() => "cluster stop".to_owned(),
+            AdminRequest::StartCluster if self.statements.are_judged() => "cluster start".to_owned(),
+            _ => String::new(),
+        };
+        let by = Requester { author: "somebody".to_owned(), reason };
         let begun = self.daemon(slot).failover.controller_mut().begin_operation(request, Some(by));
         self.note(|| format!("{slot}: {begun:?}"));
         let Some(id) = begun.id else {

@@ -131,6 +131,7 @@ impl World {
         } else {
             (desired, read_error(story, slot, self.calm.is_some(), entry))
         };
+        let before: Option<Arc<Desired>> = failover.controller().desired().cloned();
         failover.commit(
             entry,
             (Arc::clone(&desired), error),
@@ -140,6 +141,7 @@ impl World {
             },
             now_ns,
         );
+        self.record_commit(slot, before.as_deref(), entry);
         self.use_configuration(slot, &desired);
     }
 
@@ -162,6 +164,7 @@ impl World {
             if let Some(digest) = &mut self.digest {
                 digest.add(self.now_ns, slot, &output);
             }
+            self.record_controller(slot, &output);
             self.controller_says(slot, output);
         }
         self.nodes[usize::from(slot)].is_alive
@@ -217,7 +220,7 @@ impl World {
             }
             NodeOutput::Notice(notice) => self.note(|| format!("{slot}: {}", notice.text)),
             // The simulated agents do not read the status, and the simulated machines have no files to check.
-            NodeOutput::StatusChanged => {}
+            NodeOutput::StatusChanged | NodeOutput::Ports(_) => {}
             NodeOutput::Query { question, .. } | NodeOutput::Validate { question, .. } => {
                 self.tell_failover(slot, NodeInput::Answer { question, findings: Vec::new() })
             }

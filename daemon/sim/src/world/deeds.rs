@@ -141,7 +141,7 @@ impl World {
         self.tell_main(slot, supervisor::Input::Stop);
     }
 
-    fn clean_up(&mut self) {
+    pub(crate) fn clean_up(&mut self) {
         self.facts.episode.changes.shifts_load = true;
         self.busy_for(0);
         let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive;

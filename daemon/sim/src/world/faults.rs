@@ -63,6 +63,7 @@ impl World {
             Fault::Replace(slot) | Fault::Configure(slot) => {
                 let window_ms = if self.daemon(slot).is_drained { 10_000 } else { self.dice.within(10, 400) };
                 let until_ns = self.local_ns(slot) + window_ms * MS;
+                self.record_own(slot, ringbeat_control::Event::Handover { ms: window_ms as u32 });
                 self.signal(slot, [Input::HandOver(until_ns), Input::Stop]);
             }
             // The second signal does not wait for the resources.
@@ -183,7 +184,7 @@ impl World {
     }
 
     /// Who reaches whom.
-    fn changed(&mut self) {
+    pub(crate) fn changed(&mut self) {
         self.wires = Wires::new(&self.plan, &self.in_force);
         self.disturbed();
         self.busy_for(0);

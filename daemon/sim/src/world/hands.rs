@@ -57,6 +57,14 @@ impl World {
             self.observe();
             self.busy_for(0);
         }
+        if matches!(act.task, Task::Start | Task::Stop | Task::Promote | Task::Demote)
+            && self.statements.are_judged()
+        {
+            self.statements.touched_ns.insert(act.key.resource.clone(), self.now_ns);
+            if act.task == Task::Start {
+                self.statements.started_ns.insert(act.key.resource.clone(), self.now_ns);
+            }
+        }
         let rules = [
             actions::out_of_turn,
             actions::stops_refused,

@@ -29,6 +29,8 @@ pub(crate) struct Host {
     pub(crate) ifindex: u32,
     /// So many faults keep its link down.
     pub(crate) outages: u32,
+    /// The kernel refuses every new address.
+    pub(crate) is_family_off: bool,
     /// The interface that has the gates, and since when.
     pub(crate) gated: Option<(u32, u64)>,
     /// Each with whether it has Ringbeat's mark.
@@ -43,7 +45,17 @@ pub(crate) struct Host {
 impl Default for Host {
     fn default() -> Self {
         let (addresses, routes, macs, table) = Default::default();
-        Self { ifindex: 2, outages: 0, gated: None, foreign: None, addresses, routes, macs, table }
+        Self {
+            ifindex: 2,
+            outages: 0,
+            is_family_off: false,
+            gated: None,
+            foreign: None,
+            addresses,
+            routes,
+            macs,
+            table,
+        }
     }
 }
 
@@ -160,6 +172,14 @@ impl floating::Host for HostView<'_> {
 
     fn set_macs(&mut self, macs: &[VirtualMac]) {
         self.host.macs = macs.to_vec();
+    }
+
+    fn check_family(&self, _address: IpAddr, interface: &str) -> Result<(), String> {
+        if self.host.is_family_off {
+            Err(format!("the address family is off on {interface}"))
+        } else {
+            Ok(())
+        }
     }
 
     fn check_prefix(&self, _address: IpNet, _interface: &str) -> Result<(), String> {

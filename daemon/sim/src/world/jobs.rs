@@ -101,7 +101,7 @@ impl World {
     pub(crate) fn run_track(&mut self, slot: u8, id: u64) {
         let node = &self.nodes[usize::from(slot)];
         let Some(name) = node.daemon.tracks.get(&id).cloned() else { return };
-        let result = if self.has_service_carrier(slot) {
+        let result = if self.passes_tracks(slot) {
             CheckResult::Passed
         } else {
             CheckResult::Failed("no carrier".to_owned())
@@ -110,7 +110,11 @@ impl World {
         self.tell_failover(slot, NodeInput::Tracked { id, name, result });
     }
 
-    /// Ping checks and tracks pass while it has.
+    pub(crate) fn passes_tracks(&self, slot: u8) -> bool {
+        self.has_service_carrier(slot) && self.upper.story.failing_tracks >> slot & 1 == 0
+    }
+
+    /// Ping checks pass while it has.
     pub(crate) fn has_service_carrier(&self, slot: u8) -> bool {
         self.upper.machines[usize::from(slot)].host.outages == 0
     }

@@ -138,7 +138,8 @@ impl Machine {
         self.starts.clear();
         self.saved = RestartState::default();
         (self.agents, self.watchdog) = (Agents::default(), None);
-        self.host = Host { outages: self.host.outages, ..Host::default() };
+        self.host =
+            Host { outages: self.host.outages, is_family_off: self.host.is_family_off, ..Host::default() };
         self.gates.clear();
         self.last.clear();
     }

@@ -26,6 +26,7 @@ pub(crate) mod provider;
 mod reload;
 pub(crate) mod resources;
 mod service;
+pub(crate) mod statements;
 mod store;
 pub(crate) mod story;
 pub(crate) mod strain;
@@ -50,6 +51,7 @@ use self::node::Node;
 use self::plan::{Fault, MS, Plan, US};
 use self::resources::{Happening, Upper};
 use self::service::Service;
+use self::statements::Statements;
 use self::story::Story;
 use self::threads::Thread;
 use self::wires::Wires;
@@ -160,6 +162,8 @@ pub(crate) enum Event {
         slot: u8,
     },
     Look,
+    /// A round of the judge of statements.
+    Statements,
 }
 
 /// What was counted on the way.
@@ -209,6 +213,7 @@ pub(crate) struct World {
     digest: Option<digest::HistoryDigest>,
     /// Resources, and what people do to them.
     pub(crate) upper: Upper,
+    pub(crate) statements: Statements,
 }
 
 impl World {
@@ -243,6 +248,7 @@ impl World {
             wrong: Vec::new(),
             trace: Vec::new(),
             digest: digest::HistoryDigest::if_wanted(),
+            statements: Statements::default(),
             upper: Upper::new(story, &plan),
             plan,
         };
@@ -272,6 +278,7 @@ impl World {
             self.phase = Phase::Lasting;
             self.note(|| "the faults last".to_owned());
             self.await_response();
+            self.run_until(self.now_ns + self.verdict_in_ns());
             if self.wrong.is_empty() {
                 self.end_faults();
                 self.await_response();
@@ -363,6 +370,7 @@ impl World {
         let (slot, session) = match event {
             Event::Above(happening) => return self.happens(happening),
             Event::Reload { slot } => return self.reload(slot),
+            Event::Statements => return self.statement_round(),
             Event::Talk => return self.talk(),
             Event::Reply { slot } => return self.reply(slot),
             Event::Beat { slot, .. } | Event::Tick { slot, .. } | Event::Frame { to: slot, .. } => {

@@ -498,6 +498,7 @@ impl World {
     }
 
     fn begins(&mut self, slot: u8, found: Found) {
+        self.record_start(slot, found == Found::Handover);
         let boot = self.nodes[usize::from(slot)].boot;
         if found != Found::Handover {
             self.facts.started_ns[usize::from(slot)] = self.now_ns;

@@ -153,6 +153,8 @@ pub(crate) struct Plan {
     pub(crate) two_node: bool,
     /// Who does not reach whom afterwards, for good, as [`Fault::Graph`] has it; without it all reach all.
     pub(crate) lasting: Option<u64>,
+    /// Two nodes that do not reach each other on link 1.
+    pub(crate) broken_path: Option<(u8, u8)>,
     /// Votes that take the place of the others, while all goes on.
     pub(crate) next: Option<Vec<u8>>,
     /// The rule that comes with them.

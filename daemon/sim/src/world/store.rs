@@ -148,7 +148,7 @@ impl World {
             from,
             author: "somebody".to_owned(),
             time_ms: self.now_ns / MS,
-            reason: String::new(),
+            reason: if self.statements.are_judged() { format!("edit {version}") } else { String::new() },
             value: Notes::join(&version.to_string(), Notes::split(&text).1).into(),
         };
         let now_ns = self.local_ns(slot);

@@ -151,6 +151,12 @@ pub(crate) struct Story {
     pub(crate) refusing: u64,
     /// Nodes on which every resource dies right after its start.
     pub(crate) crashing: u64,
+    /// Nodes on which the tracks fail.
+    pub(crate) failing_tracks: u64,
+    /// Nodes on which another process has the port of the service.
+    pub(crate) taken_ports: u64,
+    /// The node whose link 1 keeps failing for a moment.
+    pub(crate) flapping: Option<u8>,
     /// Agents give another promotion score at each check; or they give one only when they start.
     pub(crate) has_changing_scores: bool,
     pub(crate) sets_scores_once: bool,

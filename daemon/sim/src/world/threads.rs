@@ -162,6 +162,7 @@ impl World {
     }
 
     fn supervisor_says(&mut self, slot: u8, output: Output) {
+        self.record_supervisor(slot, &output);
         match output {
             Output::Transmit { target, frame, .. } => self.send_frame(slot, target, frame),
             Output::Send { to, bytes, is_routine } => {

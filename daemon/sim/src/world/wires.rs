@@ -19,6 +19,9 @@ impl Wires {
     pub(crate) fn new(plan: &Plan, in_force: &[usize]) -> Self {
         let (nodes, links) = (usize::from(plan.nodes), usize::from(plan.links));
         let mut wires = Self { nodes, cut: vec![0; nodes * links], ring_cut: vec![0; nodes] };
+        if let Some((one, other)) = plan.broken_path {
+            wires.one(1, one, 1 << other);
+        }
         for fault in in_force {
             match plan.faults[*fault].2 {
                 Fault::Oneway(from, to) => (0..links).for_each(|link| wires.one(link, from, 1 << to)),

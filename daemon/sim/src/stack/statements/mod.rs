@@ -1,0 +1,215 @@
+//! What Ringbeat says is true. A healthy cluster meets a few incidents, and is then repaired by `doctor`'s advice alone.
+//!
+//! | promise | judge |
+//! |---|---|
+//! | `ok_is_true` | `world::statements::defects`, also in the stormy histories |
+//! | `ok_again`, `advice_works` | `advice` |
+//! | `forecast_is_true` | `forecasts` |
+//! | `cause_is_true` | `causes` |
+
+mod advice;
+mod causes;
+mod forecasts;
+mod incidents;
+
+use std::sync::Arc;
+
+use ringbeat_core::mutation::Mutation;
+use ringbeat_core::policy::desired::Desired;
+
+use self::causes::TrueCause;
+use self::incidents::Incident;
+use super::Seed;
+use crate::invariants::Broken;
+use crate::runner::{assert_caught, sweep};
+use crate::splitmix::SplitMix;
+use crate::world::World;
+use crate::world::plan::MS;
+
+const HISTORIES: u64 = 400;
+/// The cluster is at rest once no resource has changed for this long.
+const REST_NS: u64 = 3000 * MS;
+const SETTLE_MAX_NS: u64 = 60_000 * MS;
+
+/// One history, as far as it has come.
+struct IncidentHistory {
+    world: World,
+    /// Apart from the world's, so that a copy draws the same incidents.
+    dice: SplitMix,
+    /// The incidents that have not been repaired.
+    standing: Vec<Incident>,
+    /// All incidents and repairs so far.
+    causes: Vec<TrueCause>,
+}
+
+/// A floating IP with its service, and perhaps a database that needs fencing.
+fn resources(dice: &mut SplitMix, nodes: u8) -> String {
+    let rules: [&str; 3] = [
+        "score = -600, all = [{ attribute = { name = 'proxy', is = 'ne', value = '1' } }]",
+        "score = 600, all = [{ attribute = { name = 'proxy', is = 'eq', value = '1' } }]",
+        "score = '-INFINITY', all = [{ attribute = { name = 'proxy', is = 'ne', value = '1' } }]",
+    ];
+    let mut text: String = format!(
+        "defaults.resource_stickiness = {}
+        group = [{{ name = 'web', members = ['ip', 'app'] }}]
+        track = [{{ name = 'proxy', command = ['/check'] }}]
+        [[location]]
+        name = 'tracked'
+        resource = 'web'
+        rule = {{ {} }}
+        [[resource]]
+        name = 'ip'
+        kind = 'address'
+        parameters = {{ address = '192.0.2.1/24', interface = 'eth0' }}
+        [[resource]]
+        name = 'app'
+        kind = 'service'
+        parameters.command = '/bin/sleep'
+        operations = [{{ action = 'monitor', interval_ms = 10000 }}]\n",
+        [0, 1, 150][dice.index(3)],
+        rules[dice.index(rules.len())]
+    );
+    // The priorities of keepalived, which outweigh the track.
+    for slot in 0..nodes {
+        text += &format!(
+            "[[location]]\nname = 'priority{slot}'\nresource = 'web'\nnode = 'n{slot}'\nscore = {}\n",
+            dice.within(1000, 1200)
+        );
+    }
+    if dice.permille(600) {
+        text += "[[resource]]\nname = 'db'\nkind = 'ocf'\nagent = 'heartbeat:Stateful'\noperations = [{ action = 'monitor', interval_ms = 10000 }, { action = 'monitor', interval_ms = 9000, role = 'promoted' }]\n";
+        if dice.permille(400) {
+            text += "[[clone]]\nname = 'replicas'\nof = 'db'\npromotable = true\n";
+        }
+    }
+    if dice.permille(300) {
+        text += "[[reach]]\nname = 'uplink'\naddresses = ['192.0.2.254']\ndampen_ms = 500\n";
+    }
+    text
+}
+
+impl IncidentHistory {
+    fn new(number: u64, mutation: Mutation) -> Self {
+        let mut dice = SplitMix::new(number.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x7472_7565);
+        let nodes: u8 = [2, 3, 3, 3, 3, 4][dice.index(6)];
+        let grace_ms: u64 = dice.within(0, 2) * 800;
+        let mut seed: Seed = Seed::quiet(number, nodes, &resources(&mut dice, nodes)).edit(0, |desired| {
+            desired.cluster.grace_period_ms = grace_ms;
+            desired.cluster.no_quorum_policy = Desired::default().cluster.no_quorum_policy;
+            desired.fence_devices[0].monitor_interval_ms = Some(5000);
+        });
+        seed.plan.interval_ns = 50 * MS;
+        seed.plan.links = 2;
+        seed.plan.talk_ns = 0;
+        seed.plan.two_node = nodes == 2;
+        seed.story.keeps_power_off = true;
+        seed.story.witness = (nodes > 2 && dice.permille(200)).then_some(nodes - 1);
+        let mut world: World = seed.at(0, mutation);
+        world.judge_statements();
+        let mut history = Self { world, dice, standing: Vec::new(), causes: Vec::new() };
+        history.settle();
+        history
+    }
+
+    fn desired(&self) -> Arc<Desired> {
+        Arc::clone(self.world.upper.story.desired.last().expect("a configuration"))
+    }
+
+    fn settle(&mut self) {
+        let began_ns: u64 = self.world.now_ns;
+        loop {
+            let touched_ns: u64 = self.world.statements.touched_ns.values().copied().fold(began_ns, u64::max);
+            let is_drilling: bool = self
+                .world
+                .facts
+                .operations
+                .iter()
+                .any(|operation| operation.is_drill() && !operation.phase.has_ended());
+            let is_at_rest: bool = self.world.now_ns >= touched_ns + REST_NS && !is_drilling;
+            if is_at_rest || self.world.now_ns >= began_ns + SETTLE_MAX_NS {
+                return;
+            }
+            self.world.run_for_statements(500 * MS);
+        }
+    }
+
+    /// Returns when it began.
+    fn meet_incident(&mut self) -> u64 {
+        let began_ns: u64 = self.world.now_ns;
+        let incident: Incident = self.draw_incident();
+        self.begin(incident);
+        self.settle();
+        self.world.run_for_statements(self.world.verdict_in_ns());
+        began_ns
+    }
+
+    fn refute(&mut self, promise: &'static str, how: String) {
+        self.world.note(|| format!("FALSE: {how}"));
+        self.world.statements.false_ones.push((promise, how));
+    }
+}
+
+fn history(number: u64, mutation: Mutation) -> (Vec<Broken>, Vec<String>) {
+    let count: u64 = 1 + number % 3;
+    let mut history = IncidentHistory::new(number, mutation);
+    for _ in 0..count {
+        let began_ns: u64 = history.meet_incident();
+        history.judge_causes(began_ns);
+        history.judge_drill();
+    }
+    history.follow_advice();
+    if history.world.statements.false_ones.is_empty() {
+        // The world is deterministic, so running it again makes a copy.
+        history = IncidentHistory::new(number, mutation);
+        for _ in 0..=number / 3 % count {
+            history.meet_incident();
+        }
+        history.judge_forecast();
+    }
+    (history.world.statements.false_ones, history.world.trace)
+}
+
+/// A history of `the_stack_keeps_its_promises`, whose faults last until `mon` has to show them.
+fn stormy_history(number: u64) -> (Vec<Broken>, Vec<String>) {
+    let mut world: World = Seed::with_reloads(number).at(0, Mutation::None);
+    world.judge_statements();
+    world.run();
+    let mut broken: Vec<Broken> = std::mem::take(&mut world.statements.false_ones);
+    broken.extend(world.verdict());
+    (broken, world.trace)
+}
+
+#[test]
+fn statements_are_true() {
+    sweep(
+        HISTORIES,
+        |number| history(number, Mutation::None),
+        |number, _| history(number, Mutation::None).1.join("\n"),
+    );
+}
+
+#[test]
+fn ok_is_true_in_a_storm() {
+    sweep(HISTORIES / 3, stormy_history, |number, _| stormy_history(number).1.join("\n"));
+}
+
+macro_rules! refuted {
+    ($($test:ident: $promise:ident by $mutation:ident;)*) => {
+        $(
+            #[test]
+            fn $test() {
+                assert_caught(stringify!($promise), 3000, |number| history(number, Mutation::$mutation).0);
+            }
+        )*
+    };
+}
+
+refuted! {
+    link_faults_unshared: ok_is_true by LinkFaultsUnshared;
+    disk_faults_unshared: ok_is_true by DiskFaultsUnshared;
+    faults_kept: ok_again by FaultsKept;
+    obstacles_unshared: forecast_is_true by ObstaclesUnshared;
+    drill_ignores_exits: forecast_is_true by DrillIgnoresExits;
+    check_events_inverted: cause_is_true by CheckEventsInverted;
+    faults_misattributed: advice_works by FaultsMisattributed;
+}

@@ -1,0 +1,160 @@
+//! OK is true: `mon -1` exits with 0 on no node once a defect has lasted for its stated delay.
+
+use std::collections::BTreeSet;
+
+use ringbeat_control::HealthLevel;
+use ringbeat_core::membership::choice::bits;
+use ringbeat_core::policy::desired::{Kind, Resource, Role};
+
+use crate::world::World;
+use crate::world::facts::related;
+use crate::world::plan::{Fault, MS};
+use crate::world::promises::timely;
+
+/// The delays of docs/reference/health.md.
+pub(crate) const DELAY_NS: u64 = 5000 * MS;
+pub(crate) const SLOW_DELAY_NS: u64 = 20_000 * MS;
+/// Three outages of the simulated link.
+const FLAP_DELAY_NS: u64 = 8000 * MS;
+const ASK_INTERVAL_NS: u64 = 1000 * MS;
+
+/// A fact of the world that rules out OK.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Defect {
+    Unserved(String),
+    NodeDown(u8),
+    FailingCheck(u8),
+    /// The link, and the two nodes.
+    BrokenPath(u8, u8, u8),
+    FlappingLink,
+    FailingDevice,
+    FullDisk(u8),
+    FailingDisk(u8),
+}
+
+impl Defect {
+    /// Any but link 0 of a partition, which stands for the whole partition.
+    fn is_of_one_link(&self, world: &World) -> bool {
+        match *self {
+            Self::BrokenPath(0, one, other) => world.wires.between(world.plan.links, one, other) != 0,
+            Self::BrokenPath(..) | Self::FlappingLink => true,
+            _ => false,
+        }
+    }
+
+    const fn delay_ns(&self) -> u64 {
+        match self {
+            Self::FailingDisk(_) | Self::FailingDevice => SLOW_DELAY_NS,
+            Self::FlappingLink => FLAP_DELAY_NS,
+            _ => DELAY_NS,
+        }
+    }
+}
+
+impl World {
+    /// The nodes on which a client gets an answer from a resource.
+    pub(crate) fn serving(&self, resource: &Resource) -> u64 {
+        let portless: u64 =
+            if resource.kind == Some(Kind::Service) { self.upper.story.taken_ports } else { 0 };
+        timely::servers(self, resource) & !portless
+    }
+
+    /// How long it takes until each present defect has been judged.
+    pub(crate) fn verdict_in_ns(&self) -> u64 {
+        let due = self
+            .statements
+            .defects
+            .iter()
+            .map(|(defect, since_ns)| since_ns + defect.delay_ns() + ASK_INTERVAL_NS);
+        due.max().unwrap_or(0).saturating_sub(self.now_ns)
+    }
+
+    pub(crate) fn defects(&self) -> BTreeSet<Defect> {
+        let story = &self.upper.story;
+        let mut defects: BTreeSet<Defect> = BTreeSet::new();
+        let Some(desired) = self.facts.desired() else { return defects };
+        for resource in desired.resources.iter().filter(|resource| self.serving(resource) == 0) {
+            let names: BTreeSet<&str> = related(desired, &resource.name);
+            if !desired
+                .resources
+                .iter()
+                .any(|other| names.contains(&*other.name) && other.meta.target_role == Some(Role::Stopped))
+            {
+                defects.insert(Defect::Unserved(resource.name.clone()));
+            }
+        }
+        for slot in 0..self.plan.nodes {
+            let has = |fault: Fault| self.faults().any(|present| present == fault);
+            let is_checked: bool = story.witness != Some(slot) && !desired.tracks.is_empty();
+            let facts: [(Defect, bool); 4] = [
+                (Defect::NodeDown(slot), self.answering() >> slot & 1 == 0),
+                (Defect::FailingCheck(slot), is_checked && !self.passes_tracks(slot)),
+                (Defect::FullDisk(slot), has(Fault::DiskFull(slot))),
+                (Defect::FailingDisk(slot), has(Fault::DiskFails(slot)) || has(Fault::DiskHangs(slot))),
+            ];
+            defects.extend(facts.into_iter().filter(|(_, is_present)| *is_present).map(|(defect, _)| defect));
+            for peer in 0..slot {
+                let working: u8 = self.wires.between(self.plan.links, slot, peer);
+                defects.extend(
+                    (0..self.plan.links)
+                        .filter(|link| working >> link & 1 == 0)
+                        .map(|link| Defect::BrokenPath(link, peer, slot)),
+                );
+            }
+        }
+        if story.flapping.is_some() {
+            defects.insert(Defect::FlappingLink);
+        }
+        if story.devices.fails == 1000 {
+            defects.insert(Defect::FailingDevice);
+        }
+        defects
+    }
+
+    pub(super) fn judge_health(&mut self) {
+        for resource in self.facts.desired().into_iter().flat_map(|desired| &desired.resources) {
+            let servers: u64 = self.serving(resource);
+            if self.statements.servers.insert(resource.name.clone(), servers) != Some(servers) {
+                self.statements.touched_ns.insert(resource.name.clone(), self.now_ns);
+            }
+        }
+        let before = std::mem::take(&mut self.statements.defects);
+        for defect in self.defects() {
+            // A fault cannot be seen while a daemon that has to observe it is down. That of one link shows once the other works.
+            let observers: u64 = match defect {
+                Defect::BrokenPath(_, one, other) => 1 << one | 1 << other,
+                Defect::FailingCheck(slot) | Defect::FullDisk(slot) | Defect::FailingDisk(slot) => 1 << slot,
+                Defect::FlappingLink | Defect::FailingDevice => self.slots(|_| true),
+                Defect::Unserved(_) | Defect::NodeDown(_) => 0,
+            };
+            let is_away = |slot: u8| {
+                observers & !self.nodes[usize::from(slot)].ring().view().members != 0
+                    && defect.is_of_one_link(self)
+                    || self.answering() >> slot & 1 == 0
+            };
+            let is_observed: bool = bits(observers).all(|slot| {
+                !is_away(slot)
+                    && self.nodes[usize::from(slot)].daemon.started_ns + super::ROUND_NS < self.now_ns
+            });
+            let since_ns: u64 = before.get(&defect).copied().filter(|_| is_observed).unwrap_or(self.now_ns);
+            self.statements.defects.insert(defect, since_ns);
+        }
+        let overdue = self
+            .statements
+            .defects
+            .iter()
+            .find(|(defect, since_ns)| self.now_ns >= **since_ns + defect.delay_ns());
+        if self.now_ns.is_multiple_of(ASK_INTERVAL_NS)
+            && let Some(defect) = overdue.map(|(defect, _)| defect.clone())
+        {
+            for slot in bits(self.answering()) {
+                if self.mon(slot).0.health == HealthLevel::Ok {
+                    self.note(|| format!("mon on {slot} says OK"));
+                    self.statements
+                        .false_ones
+                        .push(("ok_is_true", format!("n{slot} says OK in spite of {defect:?}")));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The threads that check a host, at the intervals of the real ones, and the faults of a host that go on by themselves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringbeat_adapters::disk_watch::{REPORT_INTERVAL_NS, WRITE_INTERVAL_NS};
+use ringbeat_adapters::health::Obstacles;
+use ringbeat_adapters::node::NodeInput;
+use ringbeat_agents::{Code, Exit, Report};
+use ringbeat_core::failover::Key;
+use ringbeat_core::membership::choice::bits;
+use ringbeat_core::policy::desired::Kind;
+
+use super::defects::Defect;
+use crate::world::World;
+use crate::world::plan::{Fault, MS};
+
+const FLAP_INTERVAL_NS: u64 = 2000 * MS;
+/// A service tries for so many rounds to get its port, and is restarted so often.
+const BIND_ROUNDS: u32 = 8;
+const RESTARTS: u32 = 5;
+
+#[derive(Default)]
+pub(super) struct HostChecks {
+    check_at_ns: u64,
+    write_at_ns: u64,
+    /// For how many rounds a service has run without its port.
+    portless_rounds: u32,
+}
+
+impl World {
+    pub(super) fn check_host(&mut self, slot: u8) {
+        let local_ns: u64 = self.local_ns(slot);
+        let observer = &mut self.statements.observers[usize::from(slot)];
+        let supervisor = &self.nodes[usize::from(slot)].daemon.supervisor;
+        let network =
+            observer.links.poll(supervisor, 0..self.plan.links, &self.statements.names, Vec::new(), local_ns);
+        let mut reports: Vec<Obstacles> = Vec::from_iter(network.map(Obstacles::Network));
+        if self.now_ns >= observer.checks.check_at_ns {
+            observer.checks.check_at_ns = self.now_ns + REPORT_INTERVAL_NS;
+            reports.push(Obstacles::Resources(self.start_obstacles(slot)));
+            reports.extend(self.check_disk(slot));
+        }
+        for report in reports {
+            self.tell_failover(slot, NodeInput::Obstacles(report));
+        }
+    }
+
+    fn start_obstacles(&self, slot: u8) -> BTreeMap<String, String> {
+        let host = &self.upper.machines[usize::from(slot)].host;
+        let mut found: BTreeMap<String, String> = BTreeMap::new();
+        for resource in self.facts.desired().into_iter().flat_map(|desired| &desired.resources) {
+            let why: &str = match resource.kind {
+                Some(Kind::Address) if host.is_family_off => "IPv6 is off",
+                Some(Kind::Address) if host.outages > 0 => "no carrier",
+                Some(Kind::Service) if self.upper.story.taken_ports >> slot & 1 == 1 => {
+                    "another process listens on its port"
+                }
+                _ => continue,
+            };
+            found.insert(resource.name.clone(), why.to_owned());
+        }
+        found
+    }
+
+    /// None while the thread hangs in its write.
+    fn check_disk(&mut self, slot: u8) -> Option<Obstacles> {
+        let faults: Vec<Fault> = self.faults().collect();
+        let is_storing: bool = self.daemon(slot).writing.is_some();
+        let checks: &mut HostChecks = &mut self.statements.observers[usize::from(slot)].checks;
+        let mut fails: bool = is_storing && faults.contains(&Fault::StoreFails(slot));
+        // The daemon's start has just written to the disk.
+        if checks.write_at_ns == 0 {
+            checks.write_at_ns = self.now_ns + WRITE_INTERVAL_NS;
+        } else if self.now_ns >= checks.write_at_ns {
+            if faults.contains(&Fault::DiskHangs(slot)) {
+                return None;
+            } else if faults.contains(&Fault::DiskFails(slot)) {
+                fails = true;
+            } else {
+                checks.write_at_ns = self.now_ns + WRITE_INTERVAL_NS;
+            }
+        }
+        let full: Vec<String> =
+            Vec::from_iter(faults.contains(&Fault::DiskFull(slot)).then(|| "/state".to_owned()));
+        Some(Obstacles::Disks { full, error: fails.then(|| "Input/output error".to_owned()) })
+    }
+
+    pub(super) fn continue_host_faults(&mut self) {
+        if let Some(slot) = self.upper.story.flapping
+            && self.now_ns.is_multiple_of(FLAP_INTERVAL_NS)
+        {
+            let lasts_ns: u64 = self.dice.within(7, 14) * self.plan.interval_ns;
+            self.befall(lasts_ns, Fault::Link(1, 1 << slot));
+        }
+        for slot in bits(self.answering()) {
+            self.supervise_portless(slot);
+        }
+    }
+
+    /// A service without its port exits after a while, and is restarted until that counts as a crash loop.
+    fn supervise_portless(&mut self, slot: u8) {
+        let at_ns: u64 = self.local_ns(slot);
+        let machine = &mut self.upper.machines[usize::from(slot)];
+        let service: Option<Key> =
+            machine.agents.running.iter().find(|(_, process)| process.is_own).map(|(key, _)| key.clone());
+        let rounds: &mut u32 = &mut self.statements.observers[usize::from(slot)].checks.portless_rounds;
+        let Some(key) = service.filter(|_| self.upper.story.taken_ports >> slot & 1 == 1) else {
+            *rounds = 0;
+            return;
+        };
+        *rounds += 1;
+        if *rounds == 1 {
+            // Until its first exit, a service without a check counts as serving.
+            self.statements.defects.remove(&Defect::Unserved(key.name()));
+        }
+        if !rounds.is_multiple_of(BIND_ROUNDS) {
+            return;
+        }
+        let is_restarted: bool = *rounds / BIND_ROUNDS <= RESTARTS;
+        let why: String = "exited with 1".to_owned();
+        let died = Report::Died {
+            resource: key.name(),
+            exit: Exit::Exited(1),
+            why: why.clone(),
+            again_in: is_restarted.then_some(Duration::ZERO),
+            at_ns,
+        };
+        let next: Report = if is_restarted {
+            Report::Restarted { resource: key.name(), pid: 1, at_ns }
+        } else {
+            machine.end(&key);
+            Report::Changed { resource: key.name(), code: Code::Installed, reason: why }
+        };
+        let failing =
+            Report::Failing { resource: key.name(), is_failing: is_restarted && *rounds > BIND_ROUNDS };
+        self.statements.touched_ns.insert(key.resource, self.now_ns);
+        for report in [died, failing, next] {
+            self.tell_failover(slot, NodeInput::Agent(report));
+        }
+    }
+}
