@@ -258,13 +258,9 @@ fn cannot_have_it(ctx: &mut Ctx) -> Result<()> {
     shell(&client, "ip -6 addr replace fd78::fa/64 dev svc0 nodad")?;
     let by_others = || Ok(holder(&lab)? != "n1" && answers(&client, "fd78::100")?);
     wait("another node serves the address", by_others)?;
-    ctx.step("the first of all to serve it has failed, and says so");
+    ctx.step("n1 says why it cannot");
     let told = status(&n1)?.addresses[0].error.clone();
-    let events = ringbeat_control::Client::connect(&n1.socket()?)?.events(None, None)?;
-    ensure!(
-        events.iter().any(|event| event.kind == "address_failed"),
-        "n1 never tried, or did not tell: {told:?}"
-    );
+    ensure!(told.as_ref().is_some_and(|error| error.contains("IPv6 is off on svc0")), "{told:?}");
     ctx.step("mended, it can serve again");
     shell(&n1, "echo 0 >/proc/sys/net/ipv6/conf/svc0/disable_ipv6")?;
     wait("n1 is able again", || Ok(status(&n1)?.addresses[0].error.is_none()))?;
