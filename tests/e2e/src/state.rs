@@ -211,7 +211,9 @@ fn parted_amid_a_change(ctx: &mut Ctx) -> Result<()> {
     lab.cut(&Cut::node("n3"))?;
     let (code, told) = apply(&n3, &text(3), &["--reason", "alone"])?;
     ensure!(code != 0, Broken(format!("a minority has changed the state: {told}")));
-    ensure!(code == 1 && told.contains("majority") && told.contains("timed out"), "{code}: {told}");
+    // It is proposed only if the node has yet to notice the cut.
+    let is_explained = told.contains("timed out") || told.contains("nothing was changed");
+    ensure!(code == 1 && told.contains("majority") && is_explained, "{code}: {told}");
     lab.heal(None)?;
     let agreed = agreed(&lab)?;
     ensure!(
