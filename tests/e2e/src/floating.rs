@@ -185,7 +185,7 @@ fn conflicts(ctx: &mut Ctx) -> Result<()> {
         ensure!(code != 0 && said.contains("address conflict") && said.contains(why), "{address}: {said}");
     }
     ctx.step("the cluster's own holder is no conflict");
-    let (code, said) = command(&n2, &["resource", "set", "four", "address=10.78.0.101/23", "--check"])?;
+    let (code, said) = command(&n2, &["resource", "set", "four", "address=10.78.0.101/25", "--check"])?;
     ensure!(code == 0 && !said.contains("conflict"), "{said}");
     ensure!(!format!("{:?}", client(&n1)?.events(None, None)?).contains("address_conflict"));
 
