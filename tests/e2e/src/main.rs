@@ -49,6 +49,7 @@ mod lifecycle;
 mod links;
 mod locks;
 mod memory;
+mod mistakes;
 mod monitoring;
 mod moves;
 mod network;
@@ -77,6 +78,7 @@ mod sandbox;
 mod series;
 mod services;
 mod state;
+mod statements;
 mod stops;
 mod strangers;
 mod support;
@@ -293,6 +295,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         releases::TESTS,
         transitions::TESTS,
         truth::TESTS,
+        mistakes::TESTS,
+        statements::TESTS,
         history::TESTS,
         doctor::TESTS,
         diagnoses::TESTS,

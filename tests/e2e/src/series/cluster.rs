@@ -21,6 +21,7 @@ use rustix::process::Signal;
 use super::{
     log::{AgentLog, alternation},
     model::{Allowance, ClusterHold, Model, Power, RESOURCES, Shape, Step},
+    statements,
 };
 use crate::{
     Broken, Ctx,
@@ -73,7 +74,7 @@ pub(super) struct Cluster {
     version: u64,
 }
 
-fn name(node: usize) -> String {
+pub(super) fn name(node: usize) -> String {
     format!("n{}", node + 1)
 }
 
@@ -195,6 +196,7 @@ agent = {fence:?}
             .after(step)
             .with_context(|| format!("{step:?} is not possible in {:?}", self.model))?;
         let allowed = self.model.allowance(step);
+        statements::judge_forecast(&self.lab, &self.model, step)?;
         self.version += u64::from(step == Step::Reload && next.running().count() == next.nodes.len());
         let through = next.running().filter(|node| self.model.nodes[*node] == Power::Running);
         let through: Vec<usize> = through.collect();
@@ -226,7 +228,8 @@ agent = {fence:?}
                 self.settle(&allowed)?;
                 self.has_kept_address(began_ns)?;
             }
-            self.has_kept_places(step, &allowed, &homes)
+            self.has_kept_places(step, &allowed, &homes)?;
+            statements::judge_step(&self.lab, &self.model, step)
         });
         ctx.step(&format!("{} {step:?}: {:.1?}", self.number, began.elapsed()));
         settled.with_context(|| format!("step {}, {step:?}, leading to {:?}", self.number, self.model))

@@ -1,11 +1,12 @@
 //! Series of what administrators do, mixed with faults, judged from the wire and from the log of agents and scripts.
 //!
 //! `RINGBEAT_SEED` selects a random series, and `RINGBEAT_STEPS` its length. `model` says which steps are possible and what each
-//! may disturb, `cluster` carries them out, and `log` judges.
+//! may disturb, `cluster` carries them out, and `log` and `statements` judge.
 
 pub(super) mod cluster;
 mod log;
 mod model;
+mod statements;
 
 use std::time::Duration;
 
@@ -113,9 +114,6 @@ fn scripted(ctx: &Ctx, shape: Shape, steps: &[Step]) -> Result<()> {
 }
 
 fn random(ctx: &Ctx, shape: Shape, steps: u64) -> Result<()> {
-    let setting = |name: &str| {
-        std::env::var(name).ok().map(|it| it.parse::<u64>().context(name.to_owned())).transpose()
-    };
     let (seed, steps) = (setting("RINGBEAT_SEED")?.unwrap_or(1), setting("RINGBEAT_STEPS")?.unwrap_or(steps));
     let (mut cluster, mut random) = (Cluster::up(ctx, shape)?, Random(seed));
     for _ in 0..steps {
@@ -123,4 +121,9 @@ fn random(ctx: &Ctx, shape: Shape, steps: u64) -> Result<()> {
         cluster.take(ctx, step).with_context(|| format!("seed {seed}"))?;
     }
     cluster.down()
+}
+
+/// A number in the environment.
+pub(super) fn setting(name: &str) -> Result<Option<u64>> {
+    std::env::var(name).ok().map(|text| text.parse::<u64>().context(name.to_owned())).transpose()
 }

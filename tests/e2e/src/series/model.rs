@@ -91,7 +91,7 @@ pub(super) struct Model {
     pub(super) hold: Option<ClusterHold>,
     pub(super) read_only: Option<usize>,
     /// The nodes with full disks.
-    full: BTreeSet<usize>,
+    pub(super) full: BTreeSet<usize>,
     /// The node that was recovered, until a majority is back.
     survivor: Option<usize>,
 }
