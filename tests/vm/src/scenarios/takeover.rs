@@ -71,6 +71,7 @@ pub(super) fn from_pacemaker(cluster: &mut TestCluster) -> Result<()> {
     cluster.run(1, "sbd -d /dev/vdd -1 120 -4 240 create")?;
     cluster.run_all(&format!("{SBD}; hostname > /var/www/html/index.html"))?;
     cluster.run_all(super::storage::INSTALL_FENCE_AGENT)?;
+    cluster.run_all(&format!("cd /usr/sbin; fence_sbd -o metadata > /var/cache/fence_sbd.xml; mv fence_sbd fence_sbd.real\ncat > fence_sbd <<'EOF'\n{}EOF\nchmod +x fence_sbd", include_str!("../../guest/fence-sbd-front")))?;
     cluster.run_all("systemctl start pacemaker")?;
     corosync::wait_online(cluster, "corosync")?;
     corosync::add_address(cluster)?;
@@ -80,8 +81,6 @@ pub(super) fn from_pacemaker(cluster: &mut TestCluster) -> Result<()> {
     counted(cluster, |cluster| {
         PageSection::find(PAGE, "Convert")?.follow(cluster)?;
         cluster.wait_for_members()?;
-        // Under emulation, fence_sbd can load for longer than a validation waits.
-        cluster.wait_for_command(1, "ringbeat cluster trial converted/cluster.toml")?;
         PageSection::find(PAGE, "Try it, and take over")?
             .replace(
                 "takeover --yes",
