@@ -360,7 +360,15 @@ fn others(
     let (programs, pins) = (plane.gates()?.programs().ok()?, pins.filter(|_| !config.own().witness())?);
     let own = config.services().iter().filter_map(|service| service.interface().map(str::to_owned)).collect();
     let services: Arc<ServiceCgroups> = Arc::clone(&plane.gates()?.service_cgroups);
-    let started = Others::start(programs, services, pins, own, !config.services().is_empty(), wake);
+    let started = Others::start(
+        programs,
+        services,
+        pins,
+        own,
+        crate::network::guest_ports,
+        !config.services().is_empty(),
+        wake,
+    );
     let started = started.map_err(|error| format!("cannot start the gate thread: {error}"));
     support.note(Feature::AddressGate, started.as_ref().map_err(String::clone));
     started.ok()

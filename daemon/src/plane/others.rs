@@ -88,6 +88,7 @@ impl Others {
         services: Arc<ServiceCgroups>,
         pins: &Pins,
         own: Vec<String>,
+        guest_ports: fn() -> BTreeSet<u32>,
         begins: bool,
         wake: &Wake,
     ) -> std::io::Result<Self> {
@@ -97,6 +98,7 @@ impl Others {
             services,
             pins: pins.clone(),
             own,
+            guest_ports,
             gated: BTreeSet::new(),
             asked: BTreeMap::new(),
         };
@@ -188,6 +190,8 @@ struct Keeper {
     services: Arc<ServiceCgroups>,
     pins: Pins,
     own: Vec<String>,
+    /// Lists the interfaces that lead only to a container or virtual machine.
+    guest_ports: fn() -> BTreeSet<u32>,
     /// The interfaces, by number, that have the gate for what this node itself sends.
     gated: BTreeSet<u32>,
     /// The interfaces that have all gates, with the number that was told; 0 for none yet.
@@ -249,7 +253,7 @@ impl Keeper {
         let present: BTreeSet<u32> = there.iter().map(|(_, ifindex)| *ifindex).collect();
         if self.programs.need_filters() {
             // A filter's `clsact` qdisc and the `ingress` qdisc of a guest's bandwidth limit exclude each other.
-            let guests: BTreeSet<u32> = crate::network::guest_ports();
+            let guests: BTreeSet<u32> = (self.guest_ports)();
             there.retain(|(_, ifindex)| !guests.contains(ifindex));
         }
         self.gated.retain(|ifindex| present.contains(ifindex) && !self.programs.need_filters());

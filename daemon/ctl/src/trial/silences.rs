@@ -79,6 +79,7 @@ mod tests {
             longest_ms,
             outages: 0,
             round_trip_max_ms: 0.3,
+            resolution_ms: 5.0,
         };
         let peers = [("n2", 0.0), ("n3", 900.0), ("n3", 210.0)].map(peer);
         assert_eq!(
