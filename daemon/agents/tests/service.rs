@@ -13,6 +13,11 @@ fn shell(script: &str) -> Service {
     Service::new(["/bin/sh", "-c", script].map(str::to_owned).to_vec())
 }
 
+/// A service that writes its process id to a file, unless the file exists.
+fn with_pid_file(file: &std::path::Path) -> Service {
+    shell(&format!("[ -e {0} ] || echo $$ > {0}; exec sleep 1000", file.display()))
+}
+
 fn agent(service: &Service) -> Agent {
     Agent::Service(Box::new(service.clone()))
 }
@@ -263,16 +268,21 @@ fn a_server_that_hangs_is_started_anew() {
 #[test]
 fn a_server_that_answers_slowly_starts() {
     let Some(stand) = stand() else { return };
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("its address");
+    let address = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("its address");
+    let file = stand.path("pid");
+    let mut service = with_pid_file(&file);
     std::thread::spawn(move || {
+        // A socket that listens before the launch would not count as the service's.
+        while !file.exists() {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let listener = TcpListener::bind(address).expect("the port");
         for mut stream in listener.incoming().flatten() {
             let _ = std::io::Read::read(&mut stream, &mut [0; 999]);
             std::thread::sleep(Duration::from_millis(700));
             let _ = std::io::Write::write_all(&mut stream, b"HTTP/1.1 200 So\r\n\r\n");
         }
     });
-    let mut service = shell("exec sleep 1000");
     service.check = Some(Check::Http { address, path: "/".to_owned(), host: None, statuses: Vec::new() });
     stand.must("web", Action::Start, &agent(&service));
 }
@@ -282,10 +292,9 @@ fn a_monitor_leaves_a_new_life_the_time_of_a_start() {
     let Some(stand) = stand() else { return };
     let file = stand.path("pid");
     let names = |pid: u32| std::fs::write(&file, pid.to_string()).expect("a file");
-    let mut service = shell("exec sleep 1000");
+    let mut service = with_pid_file(&file);
     service.check = Some(Check::Process { pid_file: file.clone() });
     let service = agent(&service);
-    names(std::process::id());
     stand.must("web", Action::Start, &service);
     kill_process(Pid::from_raw(main_pid(&stand, "web")).expect("a number"), Signal::KILL).expect("it runs");
     stand.wait(restarted);
@@ -303,7 +312,7 @@ fn lives_that_never_answer_share_the_time_of_one_start() {
     let Some(stand) = stand() else { return };
     let file = stand.path("pid");
     let names = |pid: u32| std::fs::write(&file, pid.to_string()).expect("a file");
-    let mut service = shell("exec sleep 1000");
+    let mut service = with_pid_file(&file);
     service.check = Some(Check::Process { pid_file: file.clone() });
     service.check_patience = Duration::from_secs(1000);
     let service = agent(&service);
@@ -313,7 +322,6 @@ fn lives_that_never_answer_share_the_time_of_one_start() {
             .expect("it runs");
         stand.wait(restarted);
     };
-    names(std::process::id());
     let start = Order { timeout: START, ..stand.new_order("web", Action::Start, service.clone()) };
     assert_eq!(stand.run(start).code, Code::Success);
     names(0);
@@ -384,11 +392,10 @@ fn who_hangs_can_be_left_alone() {
             std::fs::remove_file(&file).expect("it is there");
         }
     };
-    let mut service = shell("exec sleep 1000");
+    let mut service = with_pid_file(&file);
     service.check = Some(Check::Process { pid_file: file.clone() });
     service.check_interval = Duration::from_millis(5);
     service.check_patience = Duration::from_millis(50);
-    answers(true);
     stand.must("web", Action::Start, &agent(&service));
     let pid = main_pid(&stand, "web");
     stand.agents.set_care("web", Care::Watch);
