@@ -91,11 +91,14 @@ mod tests {
             is_error: of.is_empty(),
             ..FindingReport::default()
         };
-        let own = [Finding::good(SETTINGS, "fast"), Finding::new("links", Health::Warning, "lossy", "")];
+        let own = [
+            Finding::good(SETTINGS, "fast"),
+            Finding::new("links", Health::Warning, "lossy", "check the cable"),
+        ];
         let others = InspectionReport {
             findings: vec![
                 report("n1", SETTINGS, "lan"),
-                report("n1", "links", "lossy"),
+                FindingReport { hint: "check the cable".to_owned(), ..report("n1", "links", "lossy") },
                 report("n3", "", "unknown field"),
             ],
             silent: vec!["n4".to_owned()],
