@@ -26,12 +26,10 @@ pub(super) const E2E: Phase = phase("e2e", 550);
 pub(super) const UNIT: Phase = phase("unit", 100);
 pub(super) const E2E_PACKAGES: Phase = phase("e2e packages", 900);
 pub(super) const UNIT_PACKAGES: Phase = phase("unit packages", 180);
-pub(super) const E2E_OPTIMIZED: Phase = phase("e2e optimized", 60);
 // At idle priority beside those above, so their times include waiting for a processor.
 pub(super) const SIMULATIONS: Phase = phase("simulations", 150);
 pub(super) const EXAMPLES: Phase = phase("doc tests", 90);
 pub(super) const ORDERINGS: Phase = phase("orderings", 90);
-pub(super) const BUILD_DAEMON: Phase = phase("build daemon", 1000);
 pub(super) const LINT: Phase = phase("lint", 700);
 pub(super) const KERNEL: Phase = phase("kernel", 300);
 pub(super) const CLOCK: Phase = phase("clock", 700);

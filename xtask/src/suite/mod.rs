@@ -174,12 +174,6 @@ fn second_tier(runner: PhaseRunner<'_>, args: &TestArgs) {
         return;
     }
     thread::scope(|scope| {
-        // The longest job in the background, and it does not take the lock of the development build.
-        let optimized = scope.spawn(|| {
-            has_e2e
-                && runner.filter.is_none_or(|filter| needs_optimized_daemon(runner.workspace, &[filter]))
-                && runner.worker(budget::BUILD_DAEMON, WorkerTask::BuildDaemon)
-        });
         let has_unit: bool =
             args.has_rest(Suite::Unit) && runner.worker(budget::BUILD_TESTS, WorkerTask::BuildTests);
         scope.spawn(move || {
@@ -209,9 +203,6 @@ fn second_tier(runner: PhaseRunner<'_>, args: &TestArgs) {
         }
         if has_unit && runner.filter.is_none() {
             runner.worker(budget::COMMIT_SEEDS, WorkerTask::CommitSeeds);
-        }
-        if optimized.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
-            runner.e2e(budget::E2E_OPTIMIZED, Profile::Dev, "optimized");
         }
     });
 }

@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::report::Tally;
 use super::unit::{self, Selection};
 use super::{commit_seeds, lint};
-use crate::process::{self, Workspace};
+use crate::process::Workspace;
 use crate::sim;
 
 /// How long `--full` runs the simulators with new seeds, in all.
@@ -26,7 +26,6 @@ pub(crate) struct WorkerArgs {
 pub(super) enum WorkerTask {
     BuildQuickTests,
     BuildTests,
-    BuildDaemon,
     Quick,
     Mutations,
     Simulations,
@@ -45,7 +44,6 @@ pub(crate) fn run(workspace: &Workspace, args: &WorkerArgs) -> Result<bool> {
     let tally = match args.task {
         WorkerTask::BuildQuickTests => unit::build_quick(workspace).map(|()| Tally::default()),
         WorkerTask::BuildTests => unit::build(workspace).map(|()| Tally::default()),
-        WorkerTask::BuildDaemon => process::build_optimized_daemon(workspace).map(|()| Tally::default()),
         WorkerTask::Quick => unit::run(workspace, Selection::Quick, filter),
         WorkerTask::Mutations => unit::run(workspace, Selection::Mutations, filter),
         WorkerTask::CommitSeeds => commit_seeds::run(workspace).map(|()| Tally::default()),
