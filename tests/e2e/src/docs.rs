@@ -445,14 +445,7 @@ fn demo(ctx: &mut Ctx) -> Result<()> {
     for command in commands.filter(|line| !line.contains("ringbeat top") && !line.contains("ringbeat bench"))
     {
         ctx.step(command);
-        let words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-        let mut said = tool(&words)?;
-        // `mon` warns while the node that has just returned stops its gated instances.
-        let began = std::time::Instant::now();
-        while command.contains("ringbeat mon") && !said.status.success() && began.elapsed().as_secs() < 5 {
-            std::thread::sleep(std::time::Duration::from_millis(200));
-            said = tool(&words)?;
-        }
+        let said = tool(&command.split_whitespace().map(str::to_owned).collect::<Vec<_>>())?;
         ensure!(said.status.success(), "{command}: {}{}", text_of(&said.stdout), text_of(&said.stderr));
     }
     ensure!(!remove(&name)?, "the last command has not removed the lab");

@@ -25,6 +25,7 @@ use crate::{
 const REPLICATION: Duration = Duration::from_millis(400);
 /// An attempt that takes longer has waited for a retransmission.
 const RETRANSMISSION_NS: u64 = 200_000_000;
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts the service, and shows what becomes of it. Returns the node that serves at the end.
 pub(super) fn show(lab: &Lab, crashes: NonZeroUsize, story: &mut Vec<String>) -> Result<String> {
@@ -63,9 +64,22 @@ pub(super) fn show(lab: &Lab, crashes: NonZeroUsize, story: &mut Vec<String>) ->
     })?;
     lab.heal(None)?;
     all_up(lab)?;
+    await_health(lab)?;
     let active: String = answered(lab)?;
     println!("  Links restored; the service does not move back: {active} answers.");
     Ok(active)
+}
+
+/// The node that has returned still has to stop its gated instances, and `mon` warns until then. A warning that lasts
+/// is left for the user to see.
+fn await_health(lab: &Lab) -> Result<()> {
+    let deadline: Instant = Instant::now() + SETTLE_TIMEOUT;
+    for node in lab.nodes() {
+        while Instant::now() < deadline && !node.output("ringbeat", &["mon", "-1"])?.status.success() {
+            thread::sleep(Duration::from_millis(100));
+        }
+    }
+    Ok(())
 }
 
 /// The node that answers, waited for.
