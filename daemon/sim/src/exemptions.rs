@@ -38,7 +38,7 @@ exemptions! {
     ForeignStore: "State of another cluster",
     /// A recovery discards what only the absent nodes have, and a majority waits for its survivor.
     Recovery: "Recovery",
-    /// Heartbeats pass and the ring's frames do not, and no majority is free of that, or the token still passes.
+    /// Heartbeats pass and the ring's frames do not, and no majority is free of that.
     BlockedRing: "Blocked ring port",
     /// A MASTER script has ended on a node that is cut off, and that daemon has not returned to report it.
     LateScript: "Late notify script",

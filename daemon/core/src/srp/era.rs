@@ -16,6 +16,9 @@ use crate::membership::choice::bits;
 use crate::mutation::Mutation;
 use crate::slab::Slab;
 
+/// After so many rotations in which a retransmission has not helped, every member answers the request.
+const VAIN_ROTATIONS_MAX: u32 = 8;
+
 /// Where packets of a visit come from.
 pub(super) trait Source {
     /// What the next packet is, its payload still to come.
@@ -173,6 +176,10 @@ impl Era {
     ) -> Visit {
         let (others, before_seq) = (self.others(), token.seq);
         let mut sent = 0;
+        // DEVIATION: in Totem (section 4.1) only the first member that has a packet repeats it. Its frames may be the very ones
+        // that a firewall keeps from the requester, while those of the requester's predecessor pass, as the token shows.
+        let is_repeated_by_all: bool =
+            self.stuck >= VAIN_ROTATIONS_MAX.saturating_add(params.miss_count_const);
         token.requests.retain(|seq| {
             let Some(packet) = self.store.get(*seq).filter(|_| sent < params.max_messages) else {
                 // What was released here nobody misses, and what has not been sent nobody can.
@@ -181,7 +188,7 @@ impl Era {
             put_packet(slab.room(PACKET_HEAD + packet.payload.len()), self.own, self.id, *seq, packet);
             send(others, slab.cut());
             sent += 1;
-            false
+            is_repeated_by_all
         });
         // However wrong it is: more than all can have put in is not believed.
         let members = self.view.members.count_ones();

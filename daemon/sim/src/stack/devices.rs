@@ -92,3 +92,17 @@ fn a_node_with_a_blocked_ring_port_does_not_rejoin() {
     assert!(!rejoins(Mutation::None));
     assert!(rejoins(Mutation::RingBlockForgotten));
 }
+
+/// The token goes from n0 to n1, so n1 is the first to see each of n0's requests for a retransmission.
+#[test]
+fn a_block_against_the_direction_of_the_token_costs_no_member() {
+    let mut seed: Seed = Seed::quiet(0, 3, FENCED).with([(1, 20_000, Fault::RingOnly(1, 0))]);
+    seed.plan.trouble_ns = 21_000 * MS;
+    let world = seed.at(15_000, Mutation::None);
+    assert!(world.wrong.is_empty(), "{:?}", world.wrong);
+    assert_eq!(world.logs.len(), 3, "a node was fenced");
+    assert!(
+        world.nodes.iter().all(|node| node.ring().is_operational() && node.ring().view().members == 0b111)
+    );
+    assert!(world.upper.machines.iter().any(|machine| !machine.agents.running.is_empty()));
+}

@@ -20,8 +20,6 @@ use ringbeat_core::node::supervisor::Input;
 const SERVED_NS: u64 = 100 * MS;
 /// So long after a node's blocked port has broken the ring the others have one without it, or after three token timeouts.
 const RING_NS: u64 = 2000 * MS;
-/// While the token passes, it takes this much longer until a node that lacks a message gives the ring up.
-const UNRECEIVED_NS: u64 = 4000 * MS;
 
 /// What is known of the addresses.
 pub(crate) struct Service {
@@ -186,12 +184,7 @@ impl World {
         // A ring does not use every direction all the time, so it can outlast the start of the block.
         let limit_ns = RING_NS.max(3 * TOKEN_DEADLINES * self.plan.deadline_ns(true));
         self.service.ringless_ns += LOOK_NS * u64::from(is_possible && !self.nodes.iter().any(turns));
-        let token_passes =
-            || (0..self.plan.nodes).all(|slot| self.wires.lets_ring(slot, (slot + 1) % self.plan.nodes));
-        let ringless_ns = self.service.ringless_ns;
-        if ringless_ns > limit_ns
-            && !Exemption::BlockedRing.excuses(token_passes() && ringless_ns < limit_ns + UNRECEIVED_NS)
-        {
+        if self.service.ringless_ns > limit_ns {
             self.wrong.push(("ring_goes_on", "no majority has a ring".to_owned()));
         }
     }
