@@ -34,7 +34,8 @@ impl TrueCause {
                 return text.contains("end of the cluster stop") || text.ends_with("cluster start");
             }
             Self::Confirmation(slot) => (slot, &["@ was fenced"]),
-            Self::Return(slot) | Self::Repair(Incident { kind: Isolation, slot }) => {
+            Self::Return(slot)
+            | Self::Repair(Incident { kind: Isolation | FailingDisk | HangingDisk, slot }) => {
                 // To the node itself, it is the others that join.
                 return text.ends_with(" joined)") && text.contains(&format!("n{slot}"))
                     || text.ends_with(&format!("started on n{slot}"))
@@ -138,6 +139,7 @@ impl IncidentHistory {
             let touched: String = self.wall_time(self.world.now_ns.min(touched_ns + super::REST_NS / 2));
             if let Some(last) = changes.first()
                 && servers != 0
+                && !bits(servers).any(|server| last.summary.contains(&format!("may still run on n{server},")))
                 && (last.ended > touched || last.summary.contains("cannot be placed"))
             {
                 return Err(format!(
@@ -178,14 +180,32 @@ impl IncidentHistory {
         Ok(())
     }
 
-    /// The latest cause, and the earlier ones that have not been repaired before it.
+    /// The latest causes, and the earlier ones that have not been repaired.
     fn possible_causes(&self) -> impl Iterator<Item = &TrueCause> {
         let earlier: &[TrueCause] = &self.causes[..self.causes.len() - 1];
+        // A peer that has stalled through a node's shutdown has to fence that node.
+        let ends_fencing: bool = matches!(
+            self.causes.last(),
+            Some(
+                TrueCause::Confirmation(_)
+                    | TrueCause::Repair(Incident { kind: IncidentKind::FailingDevice, .. })
+            )
+        );
         let is_open = move |(position, cause): &(usize, &TrueCause)| {
-            cause.lingers()
+            let is_shutdown: bool =
+                matches!(cause, TrueCause::Incident(Incident { kind: IncidentKind::Shutdown, .. }));
+            (cause.lingers() || is_shutdown && ends_fencing)
                 && !matches!(cause, TrueCause::Incident(incident) if incident.kind != IncidentKind::Isolation && earlier[*position..].contains(&TrueCause::Repair(*incident)))
         };
-        earlier.iter().enumerate().filter(is_open).map(|(_, cause)| cause).chain(self.causes.last())
+        earlier.iter().enumerate().filter(is_open).map(|(_, cause)| cause).chain(self.latest_causes())
+    }
+
+    /// A daemon that ends a stall reacts only then to all that has happened meanwhile.
+    fn latest_causes(&self) -> &[TrueCause] {
+        let last: usize = self.causes.len() - 1;
+        let TrueCause::Return(slot) = self.causes[last] else { return &self.causes[last..] };
+        let stall = TrueCause::Incident(Incident { kind: IncidentKind::Stall, slot });
+        &self.causes[self.causes.iter().rposition(|cause| *cause == stall).unwrap_or(last)..]
     }
 
     fn check_nodes(&self, asker: u8, began_ns: u64) -> Result<(), String> {

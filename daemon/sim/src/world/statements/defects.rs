@@ -102,7 +102,9 @@ impl World {
                 );
             }
         }
-        if story.flapping.is_some() {
+        // The link of a pair has one path, which cannot flap while it is broken.
+        let has_no_path: bool = self.plan.nodes == 2 && self.plan.broken_path.is_some();
+        if story.flapping.is_some() && !has_no_path {
             defects.insert(Defect::FlappingLink);
         }
         if story.devices.fails == 1000 {
