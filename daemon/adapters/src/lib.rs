@@ -26,4 +26,5 @@ pub mod released_status;
 pub mod report;
 pub mod requests;
 pub mod scripts;
+pub mod stall_watch;
 pub mod trial;

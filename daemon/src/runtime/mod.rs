@@ -33,6 +33,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use ringbeat_adapters::link_watch::LinkWatch;
+use ringbeat_adapters::stall_watch::StallWatch;
 use ringbeat_agents::Tree;
 use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::limits::GATES_MAX;
@@ -147,6 +148,7 @@ pub struct Runtime {
     reloaded_keys: Option<Keys>,
     links: Links,
     link_watch: LinkWatch,
+    stall_watch: StallWatch,
     address_port: AddressPort,
     floating: FloatingIps,
     files: StateFiles,
@@ -226,6 +228,7 @@ impl Runtime {
             drift: DriftBound::apply(config, &kernel),
             active_ns: now_ns,
             link_watch: LinkWatch::default(),
+            stall_watch: StallWatch::default(),
             reloading: None,
             key_change: KeyChange::default(),
             reloaded_keys: None,
@@ -279,6 +282,7 @@ impl Runtime {
             self.wait();
             self.now_ns = boot_ns();
             self.kernel.plane.beat(self.now_ns);
+            self.stall_watch.note_round(self.now_ns);
             self.take_all();
             let is_asked = self.threads.stop.take() | self.is_restart_due();
             if self.threads.pacemaker.stop_first(is_asked) {

@@ -162,6 +162,7 @@ fn status(runtime: &Runtime) -> Status {
         runtime.info.realtime.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
     realtime.granted &= !runtime.info.loop_is_normal;
     let mut warnings = runtime.info.warnings.clone();
+    warnings.extend(runtime.stall_watch.warning(crate::sys::clock::boot_ns()));
     warnings.extend(crate::discovery::warnings());
     warnings.extend(runtime.links.warnings(&runtime.kernel));
     warnings.extend(runtime.address_warnings().chain(runtime.prefix_warnings()));

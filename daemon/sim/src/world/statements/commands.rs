@@ -146,7 +146,7 @@ impl World {
         snapshot::build(inputs, &mut self.statements.observers[usize::from(slot)].readiness)
     }
 
-    /// It lacks the main loop's warnings, which could only turn an OK into a warning.
+    /// It lacks most of the main loop's warnings, which could only turn an OK into a warning.
     fn daemon_status(&self, slot: u8) -> Status {
         let node = &self.nodes[usize::from(slot)];
         let view = node.membership().installed().view;
@@ -174,7 +174,9 @@ impl World {
             lease: LeaseReport::default(),
             addresses: Vec::new(),
             ring: RingReport { state: node.ring().state().to_string(), ..RingReport::default() },
-            warnings: Vec::new(),
+            warnings: Vec::from_iter(
+                self.statements.observers[usize::from(slot)].stalls.warning(self.local_ns(slot)),
+            ),
             pins: None,
             adopted: None,
         }

@@ -33,6 +33,7 @@ impl World {
         let local_ns: u64 = self.local_ns(slot);
         let observer = &mut self.statements.observers[usize::from(slot)];
         let supervisor = &self.nodes[usize::from(slot)].daemon.supervisor;
+        observer.stalls.note_round(local_ns);
         let network =
             observer.links.poll(supervisor, 0..self.plan.links, &self.statements.names, Vec::new(), local_ns);
         let mut reports: Vec<Obstacles> = Vec::from_iter(network.map(Obstacles::Network));

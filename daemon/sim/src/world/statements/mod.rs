@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use ringbeat_adapters::events::{EventNames, config_change};
 use ringbeat_adapters::link_watch::LinkWatch;
 use ringbeat_adapters::node::NodeOutput;
+use ringbeat_adapters::stall_watch::StallWatch;
 use ringbeat_admin::event_log;
 use ringbeat_admin::readiness::ReadinessCache;
 use ringbeat_admin::snapshot::EventCounter;
@@ -54,6 +55,7 @@ struct NodeObserver {
     first_event: usize,
     counter: EventCounter,
     links: LinkWatch,
+    stalls: StallWatch,
     readiness: ReadinessCache,
     checks: HostChecks,
 }
@@ -113,6 +115,7 @@ impl World {
     fn record(&mut self, slot: u8, mut record: EventRecord) {
         record.told_ns = self.local_ns(slot);
         event_log::complete(&mut record, self.wall_ns());
+        self.note(|| format!("{slot} logs {}: {}", record.kind, record.message()));
         let observer: &mut NodeObserver = &mut self.statements.observers[usize::from(slot)];
         observer.counter.count(&record);
         observer.log.push(record);
