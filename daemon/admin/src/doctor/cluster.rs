@@ -82,9 +82,11 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
     // After a fencing, the detector may still hold the state that led to it.
     let is_fenced: bool = node.state == MemberState::Fenced;
     let (health, found, advice) = match state {
-        Some(PeerState::Left | PeerState::Leaving) => {
-            (Health::Warning, "was shut down cleanly".to_owned(), start)
-        }
+        Some(PeerState::Left | PeerState::Leaving) => (
+            Health::Warning,
+            "was shut down cleanly".to_owned(),
+            format!("{start}, or power it on if it is off"),
+        ),
         Some(PeerState::Gone) if !is_fenced => (
             Health::Bad,
             "is up, but its daemon exited".to_owned(),

@@ -109,6 +109,16 @@ impl Account {
         !is_event || cause.ends_with(" left)")
     }
 
+    /// Whether it has only the result of an action that another node has seen earlier. A node learns of those when it returns.
+    fn repeats(&self, other: &Self) -> bool {
+        let has_action = |account: &Self| account.change.timeline.iter().any(|step| step.kind == "ordered");
+        let [result, other_result] =
+            [self, other].map(|account| account.change.summary.split(" (was on").next());
+        let is_earlier_elsewhere: bool =
+            other.change.seen_from != self.change.seen_from && other.end_ms < self.begin_ms;
+        is_earlier_elsewhere && result == other_result && has_action(other) && !has_action(self)
+    }
+
     /// Whether two nodes describe one change.
     fn is_same(&self, other: &Self) -> bool {
         let gap_ms = (self.begin_ms - other.end_ms).max(other.begin_ms - self.end_ms);
@@ -155,9 +165,10 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
                     && it.begin_ms <= account.end_ms + SKEW_MIN_MS
             });
         // A node that was really left out has an account of that, or all its peers have.
-        let is_unconfirmed: bool = has_subject
-            && account.change.cause.ends_with(super::node::NO_EVIDENCE)
-            && !accounts.iter().any(|other| other.is_same(account));
+        let is_unexplained: bool = has_subject && account.change.cause.ends_with(super::node::NO_EVIDENCE);
+        let is_late: bool = accounts.iter().any(|other| account.repeats(other));
+        let is_unconfirmed: bool =
+            (is_unexplained || is_late) && !accounts.iter().any(|other| other.is_same(account));
         if !is_illusion && !is_unconfirmed && !chosen.iter().any(|it| it.is_same(account)) {
             chosen.push(account);
         }

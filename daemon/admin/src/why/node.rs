@@ -2,7 +2,9 @@
 
 use ringbeat_control::{Event, EventRecord};
 
-use super::{CUT_OFF, Change, cause_text, evidence, takeover_steps};
+use super::{
+    CUT_OFF, Change, EVIDENCE_DELAY_MAX_MS, cause_text, elapsed_ms, evidence, has_quorum, takeover_steps,
+};
 
 /// Resource events in one timeline, so that a node with a thousand resources still fits a screen.
 const MOVES_MAX: usize = 10;
@@ -39,10 +41,15 @@ fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> 
     let run_end = (at..end)
         .find(|at| matches!(events[*at].details, Event::DaemonStopping | Event::DaemonStarted { .. }));
     let cause = evidence(events, at, node).unwrap_or(at);
+    if cause == at && back.is_some_and(|back| is_regrouping(events, at, back)) {
+        return None;
+    }
     let mut steps = takeover_steps(events, (cause, at, run_end.unwrap_or(end)), node);
     let is_move = |at: &usize| matches!(&events[*at].details, Event::ResourceStarted { from: Some(from) } if from == node);
     steps.extend((at..end).filter(is_move).take(MOVES_MAX).chain([cause]).chain(back));
     let is_fenced = steps.iter().any(|at| events[*at].details == Event::Fenced);
+    let cause: usize = fault_after_return(events, &steps, at, node).unwrap_or(cause);
+    steps.push(cause);
     let how = match (&events[cause].details, is_fenced) {
         (_, true) => "was fenced",
         (Event::PeerLeaving | Event::PeerLeft, false) => "left the cluster",
@@ -56,6 +63,21 @@ fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> 
         format!("{node} {how} and {then}")
     };
     Some(Change::new(events, steps, summary, cause))
+}
+
+/// The reason for the fencing among `steps`, if the node's kernel had answered again since it `left`.
+fn fault_after_return(events: &[EventRecord], steps: &[usize], left: usize, node: &str) -> Option<usize> {
+    let fencing: usize =
+        steps.iter().copied().rfind(|at| matches!(events[*at].details, Event::Ordered { .. }))?;
+    let mut of_node = (left..fencing).filter(|at| events[*at].node.as_deref() == Some(node));
+    of_node.find(|at| events[*at].details == Event::PeerUp)?;
+    of_node.find(|at| matches!(events[*at].details, Event::PeerFailed | Event::PeerGone))
+}
+
+/// Whether a peer was left out only while nodes without quorum found each other. They hear a newcomer one after the other.
+fn is_regrouping(events: &[EventRecord], left: usize, back: usize) -> bool {
+    let is_brief: bool = elapsed_ms(&events[left], &events[back]) < EVIDENCE_DELAY_MAX_MS;
+    is_brief && !has_quorum(&events[..left])
 }
 
 /// A node sees its own absence as a start of its daemon, or as the loss of quorum.

@@ -14,6 +14,8 @@ const REACTION_MS: f64 = 2000.0;
 const PAUSE_MS: f64 = 60_000.0;
 /// The event of a check travels in a health report, up to this much later than its attribute, in ms.
 const REPORT_DELAY_MS: f64 = 500.0;
+/// A node that gains quorum has the latest configuration within this time, in ms.
+const CATCH_UP_MS: f64 = 50.0;
 
 /// The events of one change, as indices.
 struct Episode {
@@ -74,15 +76,23 @@ fn is_shown(event: &Event) -> bool {
 
 fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
     let mut episodes: Vec<Episode> = Vec::new();
-    // By instance: the node of its pending action, and the node that runs it.
-    let (mut pending, mut running) = (BTreeMap::new(), BTreeMap::new());
+    // By instance: the node and the name of its pending action, and the node that runs it.
+    let mut pending: BTreeMap<Option<&str>, (&str, &str)> = BTreeMap::new();
+    let mut running: BTreeMap<Option<&str>, &str> = BTreeMap::new();
     let mut is_triggered = false;
     for (at, record) in events.iter().enumerate() {
         let event = &record.details;
         is_triggered |= is_trigger(event);
         match event {
-            Event::Install { left, .. } => pending.retain(|_, node| !left.iter().any(|name| name == node)),
+            Event::Install { left, .. } => {
+                pending.retain(|_, (node, _)| !left.iter().any(|name| name == node))
+            }
             Event::DaemonStarted { .. } => pending.clear(),
+            // A start that has waited for this action is dropped without a result.
+            Event::ResourceFailed { action: Some(_), .. } => pending.retain(|instance, (node, action)| {
+                let may_have_waited: bool = *action == "start" && record.node.as_deref() == Some(node);
+                !may_have_waited || *instance == record.resource.as_deref()
+            }),
             _ => {}
         }
         if !is_shown(event) || !names.iter().any(|name| is_of_resource(record, name)) {
@@ -94,13 +104,8 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
             continue;
         }
         let last = episodes.last().and_then(|episode| episode.events.last()).copied();
-        let is_new = last.is_none_or(|last| {
-            let before = &events[last];
-            let is_settled = is_start(&before.details) || matches!(&before.details, Event::Done { action } if action == "promote");
-            let is_stop = matches!(event, Event::Ordered { action, .. } if matches!(action.as_str(), "stop" | "demote" | "migrate_to"));
-            pending.is_empty()
-                && (is_triggered || elapsed_ms(before, record) > PAUSE_MS || elapsed_ms(before, record) > REPORT_DELAY_MS && score_changes(events, last + 1, at).next().is_some() || is_settled && (is_stop || is_failure(event) || matches!(event, Event::ResourceNowhere { .. })))
-        });
+        let is_new: bool =
+            last.is_none_or(|last| pending.is_empty() && (is_triggered || begins_change(events, last, at)));
         if is_new {
             let holders = running.values().map(|node: &&str| (*node).to_owned()).collect();
             episodes.push(Episode { events: Vec::new(), holders, after: last.map_or(0, |last| last + 1) });
@@ -111,7 +116,7 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
         }
         let (instance, node) = (record.resource.as_deref(), record.node.as_deref().unwrap_or_default());
         match event {
-            Event::Ordered { .. } => pending.insert(instance, node),
+            Event::Ordered { action, .. } => pending.insert(instance, (node, action)),
             Event::ResourceNowhere { .. } => None,
             _ => pending.remove(&instance),
         };
@@ -122,6 +127,25 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
         };
     }
     episodes
+}
+
+/// Whether a resource's event at `next` is no consequence of its previous one, although no trigger lies between them.
+fn begins_change(events: &[EventRecord], previous: usize, next: usize) -> bool {
+    let (before, record): (&EventRecord, &EventRecord) = (&events[previous], &events[next]);
+    let pause_ms: f64 = elapsed_ms(before, record);
+    let is_settled: bool =
+        is_start(&before.details) || matches!(&before.details, Event::Done { action } if action == "promote");
+    let is_stop: bool = matches!(&record.details, Event::Ordered { action, .. } if matches!(action.as_str(), "stop" | "demote" | "migrate_to"));
+    let is_disturbance: bool = is_stop || is_failure(&record.details);
+    let ends_service: bool =
+        is_settled && (is_disturbance || matches!(record.details, Event::ResourceNowhere { .. }));
+    // The change of a clone can end with the stop of one instance, while the others run on.
+    let is_of_other_instance: bool =
+        is_disturbance && before.details == Event::ResourceStopped && before.node != record.node;
+    let has_new_scores = || score_changes(events, previous + 1, next).next().is_some();
+    ends_service
+        || pause_ms > PAUSE_MS
+        || pause_ms > REPORT_DELAY_MS && (is_of_other_instance || has_new_scores())
 }
 
 fn explain(events: &[EventRecord], episode: &Episode) -> Change {
@@ -148,9 +172,12 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
                 .rfind(|at| elapsed_ms(&events[*at], &events[first]) > REACTION_MS)
                 .map_or(0, |at| at + 1),
         };
+        let first_node: Option<&String> = episode.events.iter().find_map(|at| events[*at].node.as_ref());
         nearest_cause(events, episode)
-            .or_else(|| later_shutdown(events, episode))
+            .or_else(|| later_shutdowns(events, episode).find(|at| events[*at].node.as_ref() == first_node))
             .or_else(|| nearest_cause(events, &widened()))
+            // The resources of a node that shuts down can displace others.
+            .or_else(|| later_shutdowns(events, episode).next())
     };
     steps.extend(cause);
     let cause = match (cause, &events[first].details) {
@@ -169,9 +196,26 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
         (Event::ResourceNowhere { .. }, Some(name)) if !has_quorum(&events[..last]) => {
             format!("this node has no quorum, and cannot know whether {name} runs elsewhere")
         }
+        (Event::ResourceNowhere { .. }, Some(name))
+            if let Some(holder) =
+                episode.holders.iter().find(|holder| awaits_fencing(&events[last..], holder)) =>
+        {
+            format!("{name} may still run on {holder}, which is not fenced; no other node can run it")
+        }
         _ => end.message().to_string(),
     };
     Change::new(events, steps, summary, cause)
+}
+
+/// Whether these events dispatch the fencing of a node, which neither succeeds nor is ended by the node's return.
+fn awaits_fencing(events: &[EventRecord], node: &str) -> bool {
+    let is_dispatch = |record: &EventRecord| matches!(&record.details, Event::Ordered { action, target, .. } if action == "fence" && target.as_deref() == Some(node));
+    let is_end = |record: &EventRecord| match &record.details {
+        Event::Fenced => record.node.as_deref() == Some(node),
+        Event::Install { joined, .. } => joined.iter().any(|name| name == node),
+        _ => false,
+    };
+    events.iter().any(is_dispatch) && !events.iter().any(is_end)
 }
 
 fn nearest_cause(events: &[EventRecord], episode: &Episode) -> Option<usize> {
@@ -279,16 +323,12 @@ fn is_logged_shutdown(reason: &str) -> bool {
     ["is shutting down", "wants to leave"].iter().any(|ending| reason.ends_with(ending))
 }
 
-/// The shutdown of the node on which the change began. Its peers learn of it only after its resources have stopped.
-fn later_shutdown(events: &[EventRecord], episode: &Episode) -> Option<usize> {
-    let first: &EventRecord =
-        episode.events.iter().map(|at| &events[*at]).find(|record| record.node.is_some())?;
-    let last: &EventRecord = &events[*episode.events.last()?];
-    let mut following =
-        (episode.events[0]..events.len()).take_while(|at| elapsed_ms(last, &events[*at]) < REACTION_MS);
-    following.find(|at| {
-        matches!(events[*at].details, Event::PeerLeaving | Event::PeerLeft) && events[*at].node == first.node
-    })
+/// The shutdowns that can have caused a change. A node's peers learn of one only after its resources have stopped.
+fn later_shutdowns(events: &[EventRecord], episode: &Episode) -> impl Iterator<Item = usize> {
+    let last: &EventRecord = &events[episode.events[episode.events.len() - 1]];
+    (episode.events[0]..events.len())
+        .take_while(|at| elapsed_ms(last, &events[*at]) < REACTION_MS)
+        .filter(|at| matches!(events[*at].details, Event::PeerLeaving | Event::PeerLeft))
 }
 
 /// The latest event right before the change that can have caused it.
@@ -315,5 +355,13 @@ fn trigger(events: &[EventRecord], episode: &Episode) -> Option<usize> {
         let at = (episode.after..episode.events[0]).rev().find(is_of_quorum)?;
         matches!(events[at].details, Event::QuorumLost { .. }).then_some(at)
     };
-    recent.next().or_else(without_quorum)
+    recent.find(|at| !is_missed_change(events, *at)).or_else(without_quorum)
+}
+
+/// Whether an event is a change of the configuration that was made while this node had no quorum.
+fn is_missed_change(events: &[EventRecord], at: usize) -> bool {
+    let mut just_before =
+        events[..at].iter().rev().take_while(|record| elapsed_ms(record, &events[at]) < CATCH_UP_MS);
+    matches!(events[at].details, Event::ConfigChanged { .. })
+        && just_before.any(|record| matches!(record.details, Event::QuorumGained { .. }))
 }
