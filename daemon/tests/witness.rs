@@ -19,9 +19,9 @@ use crate::namespaces::Namespaces as Machine;
 
 /// Nothing here takes longer, on a machine that has much else to do.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What a witness may have in memory.
-/// The code of a development build is twice as large; the end-to-end tests measure the release build.
-const RSS_MAX_BYTES: u64 = if cfg!(debug_assertions) { 20_000_000 } else { 15_000_000 };
+/// What a witness may have in memory, without its code. The code's size depends on the build, so the end-to-end tests
+/// measure the total on the release build.
+const RSS_MAX_BYTES: u64 = 7_000_000;
 /// Services that are described, and changes of all of them.
 const SERVICES: usize = 50;
 const CHANGES: usize = 20;
@@ -89,7 +89,12 @@ impl Daemon {
     }
 
     fn rss_bytes(&self) -> u64 {
-        self.client().expect("it answers").stats().expect("counted").rss_kib << 10
+        let status = fs::read_to_string(format!("/proc/{}/status", self.process.id())).expect("it runs");
+        let kib = |field: &str| -> u64 {
+            let value = status.lines().find_map(|line| line.strip_prefix(field)).expect(field);
+            value.trim_end_matches("kB").trim().parse().expect("a number")
+        };
+        (kib("RssAnon:") + kib("RssShmem:")) << 10
     }
 
     /// Gives the cluster a desired state with a history, and waits until the other one has all of it, too.
