@@ -31,11 +31,14 @@ const KILL: &str = r#"if [ -n "$processes" ]; then
 pub const START: &str = r#"if runs; then kill -CONT $pid $(grep -lsx "PPid:.$pid" /proc/[0-9]*/status | cut -d/ -f3) || :
     else systemctl start keepalived; fi"#;
 /// Prints `runs` where it runs, and then the instances from its dump. The dump is deleted, because it has the VRRP password.
+/// The lock keeps two readers from deleting each other's dump.
 pub const DUMP: &str = r#"sleep 0.2; runs || exit 0; echo runs
     directory=$(tr '\0' '\n' </proc/$pid/environ | sed -n 's/^TMPDIR=//p')
-    dump=/proc/$pid/root${directory:-/tmp}/keepalived.data; rm -f "$dump"; kill -USR1 $pid
+    dump=/proc/$pid/root${directory:-/tmp}/keepalived.data
+    if [ -d "${dump%/*}" ]; then exec 9<"${dump%/*}"; flock -w 5 9 || :; fi
+    rm -f "$dump"; kill -USR1 $pid
     for _ in 1 2 3 4 5 6 7 8 9 10; do [ -s "$dump" ] || sleep 0.2; done; sleep 0.1
-    grep -sE 'VRRP Instance = |^ *State = | dev ' "$dump" || :; rm -f "$dump""#;
+    grep -sE 'VRRP Instance = |^ *State = | dev ' "$dump" || :; rm -f "$dump"; exec 9<&-"#;
 
 /// systemd would restart it, or end the daemons that its notify scripts have started.
 pub fn prepare() -> String {
