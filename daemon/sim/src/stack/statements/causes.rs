@@ -71,6 +71,7 @@ impl TrueCause {
                 match kind {
                     FailingTrack => &["track proxy passes on @"],
                     FailingTrackEverywhere => &["track proxy passes"],
+                    FailingDevice => &["was fenced"],
                     NoCarrier => &["passes on @", "no longer fails on @", "on @ were cleaned up"],
                     _ => &[],
                 },
