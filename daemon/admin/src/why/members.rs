@@ -220,6 +220,13 @@ mod tests {
     }
 
     #[test]
+    fn a_result_that_a_node_learns_late_is_no_new_change() {
+        let present = || history("n1", 0, &[(10, "started", &["ordered"])]);
+        assert_eq!(joined(None, [present(), history("n2", 0, &[(20, "started", &[])])]), ["n1: started"]);
+        assert_eq!(joined(None, [present(), history("n2", 0, &[(20, "started", &["ordered"])])]).len(), 2);
+    }
+
+    #[test]
     fn a_late_query_does_not_repeat_a_change() {
         let mut histories = ["n1", "n2"].map(|node| history(node, 0, &[(10, "started", &[])]));
         histories[1].1.now_ms += 2000;

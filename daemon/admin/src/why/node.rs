@@ -48,7 +48,7 @@ fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> 
     let is_move = |at: &usize| matches!(&events[*at].details, Event::ResourceStarted { from: Some(from) } if from == node);
     steps.extend((at..end).filter(is_move).take(MOVES_MAX).chain([cause]).chain(back));
     let is_fenced = steps.iter().any(|at| events[*at].details == Event::Fenced);
-    let cause: usize = fault_after_return(events, &steps, at, node).unwrap_or(cause);
+    let cause: usize = fault_after_return(events, &steps, cause, node).unwrap_or(cause);
     steps.push(cause);
     let how = match (&events[cause].details, is_fenced) {
         (_, true) => "was fenced",
@@ -65,13 +65,16 @@ fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> 
     Some(Change::new(events, steps, summary, cause))
 }
 
-/// The reason for the fencing among `steps`, if the node's kernel had answered again since it `left`.
-fn fault_after_return(events: &[EventRecord], steps: &[usize], left: usize, node: &str) -> Option<usize> {
+/// The reason for the fencing among `steps`, if the node had only been unheard at `cause`, and its kernel has answered since.
+fn fault_after_return(events: &[EventRecord], steps: &[usize], cause: usize, node: &str) -> Option<usize> {
+    if !matches!(events[cause].details, Event::PeerDown { .. } | Event::Alone) {
+        return None;
+    }
     let fencing: usize =
         steps.iter().copied().rfind(|at| matches!(events[*at].details, Event::Ordered { .. }))?;
-    let mut of_node = (left..fencing).filter(|at| events[*at].node.as_deref() == Some(node));
-    of_node.find(|at| events[*at].details == Event::PeerUp)?;
-    of_node.find(|at| matches!(events[*at].details, Event::PeerFailed | Event::PeerGone))
+    (cause..fencing)
+        .filter(|at| events[*at].node.as_deref() == Some(node))
+        .find(|at| matches!(events[*at].details, Event::PeerFailed | Event::PeerGone))
 }
 
 /// Whether a peer was left out only while nodes without quorum found each other. They hear a newcomer one after the other.

@@ -176,6 +176,7 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
         nearest_cause(events, episode)
             .or_else(|| later_shutdowns(events, episode).find(|at| events[*at].node.as_ref() == first_node))
             .or_else(|| nearest_cause(events, &widened()))
+            .or_else(|| recent_fencing(events, episode))
             // The resources of a node that shuts down can displace others.
             .or_else(|| later_shutdowns(events, episode).next())
     };
@@ -306,13 +307,18 @@ fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize,
             !is_trigger(&events[at].details) || matches!(events[at].details, Event::QuorumLost { .. });
     }
     // The log may begin after the resource was started. Then only a fencing right before the change names the holder.
-    let lost =
-        (episode.after..first).rev().take_while(|at| !is_trigger(&events[*at].details)).find(|at| {
-            events[*at].details == Event::Fenced && elapsed_ms(&events[*at], &events[first]) < REACTION_MS
-        })?;
+    let lost: usize = recent_fencing(events, episode)?;
     let node = events[lost].node.as_deref()?;
     let has_left = |at: &usize| matches!(&events[*at].details, Event::Install { left, .. } if left.iter().any(|it| it == node));
     Some(((episode.after..lost).rev().find(has_left)?, node))
+}
+
+/// The fencing that a change has waited for. The node may have been lost before this daemon started.
+fn recent_fencing(events: &[EventRecord], episode: &Episode) -> Option<usize> {
+    let first: usize = episode.events[0];
+    (episode.after..first).rev().take_while(|at| !is_trigger(&events[*at].details)).find(|at| {
+        events[*at].details == Event::Fenced && elapsed_ms(&events[*at], &events[first]) < REACTION_MS
+    })
 }
 
 /// Whether an action's reason, as any release logs it, is a node's shutdown.

@@ -209,3 +209,83 @@ fn the_planners_reason_for_a_peers_shutdown_is_recognised() {
     log.at(9000, "n1", Event::Ordered { action: "stop".to_owned(), target: None, reason: reason.clone() });
     assert_eq!(log.web()[0].cause, reason);
 }
+
+fn quorum_gained() -> Event {
+    Event::QuorumGained { rule: String::new(), votes: 2, expected: 3, needed: 2, needs_fencing: false }
+}
+
+fn fence(node: &str) -> Event {
+    Event::Ordered { action: "fence".to_owned(), target: Some(node.to_owned()), reason: String::new() }
+}
+
+fn failure(action: Option<&str>) -> Event {
+    Event::ResourceFailed { action: action.map(str::to_owned), reason: "broken".to_owned(), exit_code: None }
+}
+
+#[test]
+fn the_failure_of_one_instance_is_not_blamed_on_the_stop_of_another() {
+    let mut log = Log::new();
+    log.configure(9000).order(9001, "n3", "stop").at(9005, "n3", Event::ResourceStopped);
+    log.at(13_000, "n1", failure(None)).order(13_001, "n1", "start").started(13_010, "n1", None);
+    assert_eq!(log.web()[0].cause, "web failed on n1: broken");
+}
+
+#[test]
+fn a_dropped_start_does_not_keep_a_change_open() {
+    let mut log = Log::new();
+    log.configure(9000).order(9001, "n2", "start").at(9002, "n2", failure(Some("start")));
+    log.0.last_mut().expect("the failure").resource = Some("ip".to_owned());
+    log.install(20_000, &["n4"], &[]).order(20_001, "n4", "start").started(20_010, "n4", Some("n1"));
+    assert_eq!(log.web()[0].cause, "new membership: n2 (n4 joined)");
+}
+
+#[test]
+fn a_shutdown_is_the_cause_of_the_moves_that_make_room() {
+    let mut log = Log::new();
+    log.order(9000, "n1", "stop").at(9005, "n1", Event::ResourceStopped).order(9006, "n2", "start");
+    log.at(9007, "n3", Event::PeerLeaving).started(9010, "n2", Some("n1"));
+    assert_eq!(log.web()[0].cause, "n3 announced a clean shutdown");
+}
+
+#[test]
+fn a_change_that_was_missed_is_not_the_cause() {
+    for (changed_ms, cause) in [(9010, "(n4 joined)"), (9400, "move web")] {
+        let mut log = Log::new();
+        log.install(9000, &["n4"], &[]).at(9000, "n2", quorum_gained()).configure(changed_ms);
+        let change = &log.order(9500, "n2", "start").web()[0];
+        assert!(change.cause.ends_with(cause), "{}", change.cause);
+    }
+}
+
+#[test]
+fn no_outage_is_claimed_before_the_holder_is_fenced() {
+    let mut log = Log::new();
+    log.at(2000, "n2", quorum_gained()).lose(9000, "n1");
+    log.at(9002, "n2", Event::ResourceNowhere { reason: String::new() }).at(9003, "n2", fence("n1"));
+    assert!(log.web()[0].summary.starts_with("web may still run on n1,"));
+    assert_eq!(log.at(9900, "n1", Event::Fenced).web()[0].summary, "web cannot be placed");
+}
+
+#[test]
+fn a_minority_that_regroups_loses_no_node() {
+    for (back_ms, summary) in [(9005, "n3 joined the cluster"), (12_000, "n3 was lost and has rejoined")] {
+        let mut log = Log::new();
+        log.install(9000, &["n4"], &["n3"]).install(back_ms, &["n3"], &[]);
+        assert_eq!(node_changes(&log.0, "n3", "n2", 1)[0].summary, summary);
+    }
+}
+
+#[test]
+fn a_node_that_is_heard_again_is_fenced_for_its_new_fault() {
+    let mut log = Log::new();
+    log.lose(9000, "n1").at(20_001, "n1", Event::PeerFailed);
+    log.at(20_800, "n2", fence("n1")).at(21_000, "n1", Event::Fenced);
+    assert!(node_changes(&log.0, "n1", "n2", 1)[0].cause.contains("stalled"));
+}
+
+#[test]
+fn the_fencing_of_a_node_that_was_never_seen_is_a_cause() {
+    let mut log = Log::new();
+    log.at(99_000, "n4", Event::Fenced).order(99_001, "n2", "start");
+    assert_eq!(log.web()[0].cause, "n4 was fenced");
+}
