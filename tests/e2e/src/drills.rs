@@ -17,6 +17,8 @@ use crate::{
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "drills/moves", needs: ALL, timeout: LONG, run: moves },
+    Test { name: "drills/broken_standby", needs: ALL, timeout: LONG, run: broken_standby },
+    Test { name: "drills/failing_steps", needs: ALL, timeout: LONG, run: failing_steps },
     Test { name: "drills/fencing", needs: ALL, timeout: LONG, run: fencing },
     Test { name: "drills/unready_node", needs: ALL, timeout: LONG, run: unready_node },
 ];
@@ -81,7 +83,11 @@ fn moves(ctx: &mut Ctx) -> Result<()> {
         !text.contains("untested: the start") && run(&lab, "n1", "ringbeat config history")? == history,
         "{text}"
     );
+    lab.down()
+}
 
+fn failing_steps(ctx: &mut Ctx) -> Result<()> {
+    let (_fence, lab) = start(ctx)?;
     ctx.step("the command is killed while the group is away");
     run(
         &lab,
@@ -104,8 +110,12 @@ fn moves(ctx: &mut Ctx) -> Result<()> {
     )?;
     run(&lab, "n3", "rm /run/hook; pkill -xf 'sleep 20'")?;
     is_home(&lab)?;
+    lab.down()
+}
 
-    ctx.step("the service exits on n3");
+/// The service exits on n3.
+fn broken_standby(ctx: &mut Ctx) -> Result<()> {
+    let (_fence, lab) = start(ctx)?;
     ctx.step(&expect(
         &lab,
         "n3",

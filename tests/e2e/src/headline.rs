@@ -51,7 +51,7 @@ pub(crate) const HEADLINE_TESTS: &[&str] = &[
     "monitoring/top",
     "history/why_after_restart",
     "truth/no_quorum",
-    "drills/moves",
+    "drills/broken_standby",
 ];
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "truth/failing", needs: ALL, timeout: LONG, run: failing },
     Test { name: "truth/failed_action", needs: ALL, timeout: LONG, run: failed_action },
     Test { name: "truth/no_quorum", needs: ALL, timeout: LONG, run: no_quorum },
+    Test { name: "truth/asked_during_a_stall", needs: ALL, timeout: LONG, run: asked_during_a_stall },
     Test { name: "truth/changes", needs: ALL, timeout: LONG, run: changes },
     Test { name: "truth/fence_device", needs: ALL, timeout: LONG, run: fence_device },
     Test { name: "truth/fence_apc_example", needs: PACKAGES, timeout: LONG, run: fence_apc_example },
@@ -284,5 +285,22 @@ fn fence_apc_example(ctx: &mut Ctx) -> Result<()> {
         code == 4 && told.contains("required parameter `ip` is missing") && !told.contains("ipaddr"),
         "{code}: {told}"
     );
+    lab.down()
+}
+
+/// The command waits at the socket, and is answered from the state before the stall.
+fn asked_during_a_stall(ctx: &mut Ctx) -> Result<()> {
+    let lab = lab(ctx)?;
+    let n1 = lab.node("n1")?;
+    says(&n1, "mon -1", 0, &[])?;
+    n1.pause()?;
+    std::thread::sleep(Duration::from_millis(2500));
+    let mon = n1.spawn(n1.command("ringbeat")?.args(["mon", "-1"]).stdout(std::process::Stdio::piped()))?;
+    std::thread::sleep(Duration::from_millis(1000));
+    n1.resume()?;
+    let output = mon.wait_with_output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    ensure!(!output.status.success() && text.contains("has just stalled"), "{text}");
+    says(&n1, "mon -1", 0, &[])?;
     lab.down()
 }
