@@ -81,7 +81,14 @@ impl IncidentHistory {
     fn findings(&mut self) -> Vec<Finding> {
         let mut all: Vec<Finding> = Vec::new();
         for slot in bits(self.world.answering()) {
-            all.extend(self.world.doctor(slot).into_iter().filter(|finding| finding.health != Health::Good));
+            for mut finding in self.world.doctor(slot) {
+                // The reader knows on which node the command has run.
+                finding.found =
+                    finding.found.replace("this node hears", &format!("this node, n{slot}, hears"));
+                if finding.health != Health::Good {
+                    all.push(finding);
+                }
+            }
         }
         all
     }
