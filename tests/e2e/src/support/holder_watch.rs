@@ -126,7 +126,7 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// The lab has `machines` nodes and two networks.
+    /// The lab has `machines` nodes and two networks. n1 holds the address.
     pub(crate) fn start(ctx: &Ctx, machines: u8) -> Result<Self> {
         let settings =
             Settings { version: 1, nodes: 3, links: vec![0], profile: "lan", addresses: vec![WATCHED] };
@@ -135,6 +135,16 @@ impl Serving {
             lab.node(name)?.start(&ringbeat_lab::StartOptions::default())?;
         }
         is_done(&lab, &NAMES[..3], 3)?;
+        // The first view can lack n1. Tests remove and crash the others, which would then rightly move the address.
+        let first_holder: String = holder(&lab)?;
+        if first_holder != "n1" {
+            let node = lab.node(&first_holder)?;
+            node.stop(PATIENCE)?;
+            wait("n1 has the address", || Ok(holder(&lab)? == "n1"))?;
+            node.start(&StartOptions::default())?;
+            node.wait_ready(PATIENCE)?;
+            is_done(&lab, &NAMES[..3], 3)?;
+        }
         let n1 = lab.node("n1")?;
         apply(&n1, SERVICE)?;
         wait("the service runs", || Ok(runs_on(&n1, "idle")?.len() == 1))?;
