@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_adapters::report::FailoverSample;
+use ringbeat_adapters::ring_port_watch::PortAnswers;
 use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
@@ -74,6 +75,8 @@ pub enum MainMessage {
     Write { path: PathBuf, text: String },
     /// Answers [`FailoverMessage::Drain`]: when the running actions time out, in ns; none once nothing is in progress.
     BusyUntil(Option<u64>),
+    /// Answers [`RingMessage::CheckPorts`].
+    PortAnswers(Box<PortAnswers>),
 }
 
 /// A validated node configuration for the running daemon.
@@ -106,6 +109,8 @@ pub enum RingMessage {
     Apart,
     /// Asks these peers for an answer on the ring's port.
     Probe(u64),
+    /// The same for the health report: asks on every link, and does not change the links that the ring takes.
+    CheckPorts(u64),
     /// The keys in force.
     Keys(Box<Keys>),
     /// A change of the cluster configuration.

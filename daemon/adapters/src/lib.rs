@@ -25,6 +25,7 @@ mod outlet_tests;
 pub mod released_status;
 pub mod report;
 pub mod requests;
+pub mod ring_port_watch;
 pub mod scripts;
 pub mod stall_watch;
 pub mod trial;

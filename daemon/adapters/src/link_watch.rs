@@ -1,4 +1,4 @@
-//! Derives the faults of a node's links from its failure detector.
+//! Derives the faults of a node's links from its failure detector, and from the probes of the ring's ports.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,6 +9,7 @@ use ringbeat_core::node::supervisor::Supervisor;
 use ringbeat_core::told::{Told, ToldKind, UpCause};
 
 use crate::events::EventNames;
+use crate::ring_port_watch::RingPortWatch;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// A new member is heard on one link before the others, and a lost one is a member for a moment.
@@ -25,6 +26,8 @@ pub struct LinkWatch {
     outages: BTreeMap<(u8, u8), VecDeque<u64>>,
     /// By link and slot: since when that member has not been heard.
     silences: BTreeMap<(u8, u8), u64>,
+    /// Its findings are reported with the others.
+    pub ring_ports: RingPortWatch,
     reported: NetworkFaults,
 }
 
@@ -78,6 +81,7 @@ impl LinkWatch {
                 faults.flapping.insert((*link, names.name_of(*slot)));
             }
         }
+        self.ring_ports.report(names, &mut faults);
         if faults == self.reported {
             return None;
         }

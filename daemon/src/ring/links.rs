@@ -9,6 +9,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use ringbeat_adapters::ring_port_watch::PortAnswers;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use ringbeat_config::{Config, LinkMode};
 use ringbeat_control::RingLink;
@@ -41,6 +42,8 @@ pub(super) struct Links {
     edges: [u8; NODES_MAX],
     /// The same for the links on which it has not answered its last probe: a firewall may block the ring on one link only.
     unanswered: [u8; NODES_MAX],
+    /// The same for the links on which it has answered any probe since [`Links::check_ports`].
+    answered: [u8; NODES_MAX],
     turn: usize,
     inbox: Inbox,
     looked_ns: u64,
@@ -65,6 +68,7 @@ impl Links {
             mode: config.ring().link_mode(),
             edges: [0; NODES_MAX],
             unanswered: [0; NODES_MAX],
+            answered: [0; NODES_MAX],
             turn: 0,
             inbox: Inbox::new(),
             looked_ns: 0,
@@ -197,6 +201,21 @@ impl Links {
         }
     }
 
+    /// Probes these slots on each link on which they are heard. Returns the answers since the last call.
+    pub(super) fn check_ports(&mut self, to: u64, sealer: &mut Sealer) -> PortAnswers {
+        let probe: Vec<u8> = path::reach_probe();
+        let mut links: u8 = 0;
+        for link in &mut self.links {
+            links |= 1 << link.id;
+            for slot in bits(to) {
+                if self.edges[usize::from(slot)] >> link.id & 1 == 1 {
+                    link.send(1 << slot, &probe, sealer);
+                }
+            }
+        }
+        PortAnswers { links, answered: std::mem::replace(&mut self.answered, [0; NODES_MAX]) }
+    }
+
     /// Frames were lost. Probes each peer that has a choice of links, so that frames take one that answers.
     pub(super) fn find_working_links(&mut self, sealer: &mut Sealer, now_ns: u64) {
         let is_useful = self.mode != LinkMode::Active
@@ -222,8 +241,10 @@ impl Links {
 
     /// A slot has answered on a link.
     pub(super) fn answered(&mut self, link: u8, from: u8) {
-        self.unanswered[usize::from(from) % NODES_MAX] &= !(1 << link);
-        self.is_changed = true;
+        let slot: usize = usize::from(from) % NODES_MAX;
+        self.is_changed |= self.unanswered[slot] >> link & 1 == 1;
+        self.unanswered[slot] &= !(1 << link);
+        self.answered[slot] |= 1 << link;
     }
 
     /// The places of the links that a frame to this slot takes. With none up or none answering, all of them: the detector may be late.

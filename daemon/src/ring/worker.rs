@@ -241,6 +241,10 @@ impl Worker {
                     self.probed = peers;
                     self.links.probe(peers, &mut self.sealer);
                 }
+                RingMessage::CheckPorts(peers) => {
+                    let answers = self.links.check_ports(peers, &mut self.sealer);
+                    self.main.send(MainMessage::PortAnswers(Box::new(answers)));
+                }
                 RingMessage::End => return false,
             }
             self.carry_out();

@@ -4,7 +4,7 @@ use ringbeat_adapters::health::Obstacles;
 
 use super::Runtime;
 use crate::address::wire::mac_text;
-use crate::messages::FailoverMessage;
+use crate::messages::{FailoverMessage, RingMessage};
 
 /// A health report has a size limit.
 const WARNINGS_MAX: usize = 4;
@@ -29,6 +29,9 @@ impl Runtime {
     }
 
     pub(super) fn share_faults(&mut self) {
+        if let Some(peers) = self.link_watch.ring_ports.poll(&self.supervisor, self.now_ns) {
+            self.threads.ring.send(RingMessage::CheckPorts(peers));
+        }
         let warnings: Vec<String> = self.address_warnings().take(WARNINGS_MAX).collect();
         let links = self.kernel.links.iter().map(|link| link.id);
         if let Some(faults) =

@@ -449,6 +449,9 @@ impl Runtime {
             MainMessage::Rekey { keys, dry_run, reply } => drop(reply.send(self.reload_keys(*keys, dry_run))),
             MainMessage::Write { path, text } => drop(self.files.reserve.write(path, text)),
             MainMessage::BusyUntil(until_ns) => self.restart.set_busy(until_ns),
+            MainMessage::PortAnswers(answers) => {
+                self.link_watch.ring_ports.take_answers(&answers, &self.supervisor);
+            }
         }
     }
 

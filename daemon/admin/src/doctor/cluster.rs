@@ -163,7 +163,7 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Opti
             "quorum",
             "bring the absent nodes back; `ringbeat cluster recover --help` covers nodes that are gone for good",
         ),
-        "ring_not_operational" => ("ring", open_ring.as_str()),
+        "ring_not_operational" | "ring_port_blocked" => ("ring", open_ring.as_str()),
         "store_unavailable" => (
             "store",
             snapshot.configuration.store_hint.as_deref().unwrap_or("run doctor again in a few seconds"),

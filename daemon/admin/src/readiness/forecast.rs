@@ -87,17 +87,19 @@ impl<'a> Forecaster<'a> {
         let then = self.service(&after.status);
         let excluded = LazyCell::new(|| exclusions(self.desired, &after.status));
         let pinned = LazyCell::new(|| self.pinned_to(&loss.node));
+        let ring_block: Option<String> = self.ring_block(&loss.node);
         let outcomes = self.service(&self.settled).into_iter().filter_map(|(key, (role, before))| {
             let name = &key.0;
             let outcome = match then.get(&key) {
                 Some((role_then, nodes)) if *role_then >= role => {
                     let node = nodes.difference(&before).next()?;
                     let at: StepTime = *after.starts.get(&(name.clone(), node.clone()))?;
-                    match self.failing_check(name, node) {
-                        Some(why) => {
+                    match (self.failing_check(name, node), &ring_block) {
+                        (Some(why), _) => {
                             Outcome::Outage { reason: format!("it would start on {node}, where {why}") }
                         }
-                        None => self.takeover(node, at, *role_then),
+                        (None, Some(reason)) => Outcome::Outage { reason: reason.clone() },
+                        (None, None) => self.takeover(node, at, *role_then),
                     }
                 }
                 None if pinned.contains(name) => Outcome::Pinned,
@@ -106,6 +108,15 @@ impl<'a> Forecaster<'a> {
             Some((named(name, key.1), outcome))
         });
         outcomes.collect()
+    }
+
+    /// Names two remaining nodes that cannot reach each other on the ring's port. The new ring may need that path.
+    fn ring_block(&self, lost: &str) -> Option<String> {
+        let mut reports = self.facts.host_faults.iter().filter(|(node, _)| *node != lost);
+        reports.find_map(|(node, faults)| {
+            let peer: &String = faults.network.ring_unreachable.iter().find(|peer| *peer != lost)?;
+            Some(format!("the takeover needs the ring, and {peer} does not answer {node} on its port"))
+        })
     }
 
     /// A check that only lowers a node's score does not keep a resource off the best node that is left.

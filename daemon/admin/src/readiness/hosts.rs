@@ -31,6 +31,10 @@ pub struct NetworkFaults {
     pub silent: BTreeSet<(u8, String)>,
     /// Links, each with a node to which it keeps failing. The node's own name stands for its carrier.
     pub flapping: BTreeSet<(u8, String)>,
+    /// Links, each with a member that is heard on it and does not answer on the ring's port.
+    pub ring_blocked: BTreeSet<(u8, String)>,
+    /// The members that answer on the ring's port of no link.
+    pub ring_unreachable: BTreeSet<String>,
     /// Address conflicts and missing gates.
     pub warnings: Vec<String>,
 }

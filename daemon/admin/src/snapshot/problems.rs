@@ -260,12 +260,16 @@ fn reported_links(snapshot: &ClusterSnapshot, facts: &StandbyFacts, list: &mut P
         let is_shown = |node: &String| node == own || down.contains(&node);
         let mut silent: Vec<String> = Vec::new();
         let mut flapping: Vec<String> = Vec::new();
+        let mut blocked: Vec<String> = Vec::new();
         for (node, faults) in reports() {
             let unheard =
                 faults.silent.iter().filter(|(id, peer)| *id == link && !is_shown(node) && !is_shown(peer));
             silent.extend(unheard.map(|(_, peer)| ends(node, peer)));
             flapping.extend(
                 faults.flapping.iter().filter(|(id, _)| *id == link).map(|(_, peer)| ends(node, peer)),
+            );
+            blocked.extend(
+                faults.ring_blocked.iter().filter(|(id, _)| *id == link).map(|(_, peer)| ends(node, peer)),
             );
         }
         list.add_all(Warning, "link_degraded", &format!("link {link} is down on"), down.into_iter());
@@ -276,6 +280,12 @@ fn reported_links(snapshot: &ClusterSnapshot, facts: &StandbyFacts, list: &mut P
             silent.iter(),
         );
         list.add_all(Warning, "link_flapping", &format!("link {link} keeps failing"), flapping.iter());
+        list.add_all(
+            Warning,
+            "ring_port_blocked",
+            &format!("no answer on the ring's port of link {link} between"),
+            blocked.iter(),
+        );
     }
 }
 

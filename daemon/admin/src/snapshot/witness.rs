@@ -7,10 +7,11 @@ use ringbeat_control::{ClusterSnapshot, HealthLevel, InspectionReport, Problem};
 /// The name of the entry that carries a member's problems as JSON.
 pub const PROBLEMS: &str = "problems";
 /// The problems that a witness sees by itself, in its own words.
-const LOCAL_CODES: [&str; 10] = [
+const LOCAL_CODES: [&str; 11] = [
     "link_down",
     "link_degraded",
     "link_flapping",
+    "ring_port_blocked",
     "daemon_warning",
     "store_error",
     "disk_full",

@@ -18,10 +18,12 @@ pub(super) enum Mistake {
     ProgramForRootOnly,
     MissingDirectory,
     InterfaceDown,
+    RingPortOneWay,
+    RingPortOfOneLink,
 }
 
 impl Mistake {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 16] = [
         Self::TakenPort,
         Self::PackageCopy,
         Self::MissingProgram,
@@ -36,6 +38,8 @@ impl Mistake {
         Self::ProgramForRootOnly,
         Self::MissingDirectory,
         Self::InterfaceDown,
+        Self::RingPortOneWay,
+        Self::RingPortOfOneLink,
     ];
 
     /// The shell's line that makes it. A full disk has none.
@@ -58,6 +62,13 @@ impl Mistake {
             Self::ClusterFirewall => {
                 "nft 'table inet mistake { chain input { type filter hook input priority 0; meta l4proto udp drop; }; }'"
             }
+            // The token goes to the next node, so the frames that come from there are not missed.
+            Self::RingPortOneWay => {
+                "next=$(($(hostname | tr -d n) % 3 + 1)); nft \"table inet mistake { chain input { type filter hook input priority 0; ip saddr { 10.77.0.$next, 10.77.1.$next } udp dport { 5421, 5422 } drop; }; }\""
+            }
+            Self::RingPortOfOneLink => {
+                "nft 'table inet mistake { chain input { type filter hook input priority 0; udp dport 5422 drop; }; }'"
+            }
             Self::IngressQdisc => "tc qdisc add dev svc0 ingress",
             Self::DroppingQdisc => "tc qdisc add dev svc0 root pfifo limit 0",
             Self::MissingInterpreter => "sed -i 1s/python3/python2.1/ /run/app/server",
@@ -65,6 +76,15 @@ impl Mistake {
             Self::MissingDirectory => "rmdir /run/app/data",
             Self::InterfaceDown => "ip link set svc0 down",
             Self::FullDisk => "",
+        }
+    }
+
+    /// For one that rules out OK although it may cost no service: the words with which `mon` has to say so.
+    pub(super) const fn warning(self) -> Option<&'static str> {
+        match self {
+            Self::FullDisk => Some("disk full"),
+            Self::RingPortOneWay | Self::RingPortOfOneLink => Some("ring's port"),
+            _ => None,
         }
     }
 

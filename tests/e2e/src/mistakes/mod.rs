@@ -33,12 +33,13 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "mistakes/ports", needs: PACKAGES, timeout: LONG, run: |ctx| cases(ctx, 0..2) },
     Test { name: "mistakes/files", needs: PACKAGES, timeout: LONG, run: |ctx| cases(ctx, 10..12) },
     Test { name: "mistakes/network", needs: PACKAGES, timeout: LONG, run: |ctx| cases(ctx, 4..7) },
+    Test { name: "mistakes/ring_port", needs: PACKAGES, timeout: LONG, run: |ctx| cases(ctx, 14..16) },
     Test { name: "mistakes/random", needs: SLOW, timeout: Duration::from_secs(5 * 3600), run: random },
 ];
 
 fn random(ctx: &mut Ctx) -> Result<()> {
     let first: u64 = setting("RINGBEAT_SEED")?.unwrap_or(0);
-    cases(ctx, first..first + setting("RINGBEAT_STEPS")?.unwrap_or(28))
+    cases(ctx, first..first + setting("RINGBEAT_STEPS")?.unwrap_or(32))
 }
 
 fn cases(ctx: &Ctx, seeds: std::ops::Range<u64>) -> Result<()> {
@@ -127,7 +128,9 @@ fn judge(lab: &Lab, case: &MistakeCase) -> Result<&'static str> {
     };
     let serves = |timeout: Duration| wait_for(timeout, "the client is served", || is_served(lab)).is_ok();
     ensure!(code != 0 || is_untested || serves(FAILOVER), "false OK, the client is not served: {page}");
-    ensure!(code != 0 || case.mistake != Mistake::FullDisk, "false OK, a disk is full: {page}");
+    if let Some(words) = case.mistake.warning() {
+        ensure!(code != 0 && page.contains(words), "false OK, or no warning with {words:?}: {page}");
+    }
 
     let forecasts: Vec<LossForecast> = SnapshotDetails::fetch(&mut client(&asker)?)?.readiness;
     if forecasts.is_empty() {

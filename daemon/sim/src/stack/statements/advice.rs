@@ -31,6 +31,7 @@ impl Incident {
         match self.kind {
             Isolation => (names_node || is_pair) && (has("its links") || has("cables")),
             BrokenPath | FlappingLink => names_node && has("link 1") && has("cable"),
+            BlockedRingPort => names_node && has("open the ring's UDP port"),
             FailingTrack | NoCarrier => names_node && has("track proxy fails"),
             FailingTrackEverywhere => has("track proxy fails"),
             TakenPort => names_node && has("its port"),

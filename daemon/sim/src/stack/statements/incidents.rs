@@ -33,6 +33,9 @@ pub(super) enum IncidentKind {
     GracefulRestart,
     /// Link 1 fails between this node and the next.
     BrokenPath,
+    /// A firewall on this node drops the ring's frames of the next one, which the token does not need. It is not drawn at random,
+    /// because a further fault would end the ring.
+    BlockedRingPort,
     FlappingLink,
     FailingTrack,
     FailingTrackEverywhere,
@@ -80,12 +83,13 @@ impl IncidentKind {
 }
 
 impl Incident {
-    const fn fault(self) -> Option<Fault> {
+    const fn fault(self, nodes: u8) -> Option<Fault> {
         Some(match self.kind {
             IncidentKind::Crash => Fault::Crash(self.slot),
             IncidentKind::Kill => Fault::Kill(self.slot),
             IncidentKind::Stall => Fault::Pause(self.slot),
             IncidentKind::Isolation => Fault::Parted(1 << self.slot),
+            IncidentKind::BlockedRingPort => Fault::RingOnly((self.slot + 1) % nodes, self.slot),
             IncidentKind::FullDisk => Fault::DiskFull(self.slot),
             IncidentKind::FailingDisk => Fault::DiskFails(self.slot),
             IncidentKind::HangingDisk => Fault::DiskHangs(self.slot),
@@ -141,7 +145,7 @@ impl IncidentHistory {
             && match kind {
                 Crash | Kill | Shutdown | Stall | Isolation => runs,
                 GracefulRestart => runs && !self.world.has_failed_disk(slot),
-                BrokenPath | FlappingLink | FullDisk | FailingDevice => true,
+                BrokenPath | BlockedRingPort | FlappingLink | FullDisk | FailingDevice => true,
                 FailingDisk | HangingDisk => runs && !self.world.has_failed_disk(slot),
                 FailingTrack | FailingTrackEverywhere => {
                     is_worker && self.world.upper.story.failing_tracks == 0
@@ -219,7 +223,7 @@ impl IncidentHistory {
         let Incident { kind, slot } = incident;
         let world = &mut self.world;
         let story = &mut world.upper.story;
-        match (kind, incident.fault()) {
+        match (kind, incident.fault(world.plan.nodes)) {
             (_, Some(fault)) if is_present => {
                 world.plan.faults.push((0, FOR_GOOD_NS, fault));
                 world.strike(world.plan.faults.len() - 1);

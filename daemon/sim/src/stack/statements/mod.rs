@@ -18,7 +18,7 @@ use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::desired::Desired;
 
 use self::causes::TrueCause;
-use self::incidents::Incident;
+use self::incidents::{Incident, IncidentKind};
 use super::Seed;
 use crate::invariants::Broken;
 use crate::runner::{assert_caught, sweep};
@@ -191,6 +191,40 @@ fn statements_are_true() {
 #[test]
 fn ok_is_true_in_a_storm() {
     sweep(HISTORIES / 3, stormy_history, |number, _| stormy_history(number).1.join("\n"));
+}
+
+/// The ring works in spite of the block, until a node is lost.
+fn blocked_ring_port(number: u64, mutation: Mutation, judge: fn(&mut IncidentHistory)) -> Vec<Broken> {
+    let mut history = IncidentHistory::new(number, mutation);
+    let nodes: u8 = history.world.plan.nodes;
+    if nodes == 2 {
+        return Vec::new();
+    }
+    let slot: u8 = history.dice.index(usize::from(nodes)) as u8;
+    history.begin(Incident { kind: IncidentKind::BlockedRingPort, slot });
+    history.settle();
+    history.world.run_for_statements(history.world.verdict_in_ns());
+    judge(&mut history);
+    history.world.statements.false_ones
+}
+
+#[test]
+fn a_blocked_ring_port_is_reported_before_it_matters() {
+    let history = |number: u64| {
+        let judges = [IncidentHistory::follow_advice, IncidentHistory::judge_forecast];
+        let broken = judges.into_iter().flat_map(|judge| blocked_ring_port(number, Mutation::None, judge));
+        (broken.collect(), Vec::new())
+    };
+    sweep(HISTORIES / 4, history, |_, promise| promise.to_owned());
+}
+
+#[test]
+fn blocked_ring_port_unshared() {
+    for promise in ["ok_is_true", "forecast_is_true"] {
+        assert_caught(promise, 100, |number| {
+            blocked_ring_port(number, Mutation::LinkFaultsUnshared, IncidentHistory::judge_forecast)
+        });
+    }
 }
 
 macro_rules! refuted {

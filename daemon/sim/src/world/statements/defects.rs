@@ -26,6 +26,8 @@ pub(crate) enum Defect {
     FailingCheck(u8),
     /// The link, and the two nodes.
     BrokenPath(u8, u8, u8),
+    /// Between these two nodes, in either direction.
+    BlockedRingPort(u8, u8),
     FlappingLink,
     FailingDevice,
     FullDisk(u8),
@@ -37,7 +39,7 @@ impl Defect {
     fn is_of_one_link(&self, world: &World) -> bool {
         match *self {
             Self::BrokenPath(0, one, other) => world.wires.between(world.plan.links, one, other) != 0,
-            Self::BrokenPath(..) | Self::FlappingLink => true,
+            Self::BrokenPath(..) | Self::BlockedRingPort(..) | Self::FlappingLink => true,
             _ => false,
         }
     }
@@ -100,6 +102,9 @@ impl World {
                         .filter(|link| working >> link & 1 == 0)
                         .map(|link| Defect::BrokenPath(link, peer, slot)),
                 );
+                if !self.wires.lets_ring(slot, peer) || !self.wires.lets_ring(peer, slot) {
+                    defects.insert(Defect::BlockedRingPort(peer, slot));
+                }
             }
         }
         // The link of a pair has one path, which cannot flap while it is broken.
@@ -124,7 +129,9 @@ impl World {
         for defect in self.defects() {
             // A fault cannot be seen while a daemon that has to observe it is down. That of one link shows once the other works.
             let observers: u64 = match defect {
-                Defect::BrokenPath(_, one, other) => 1 << one | 1 << other,
+                Defect::BrokenPath(_, one, other) | Defect::BlockedRingPort(one, other) => {
+                    1 << one | 1 << other
+                }
                 Defect::FailingCheck(slot) | Defect::FullDisk(slot) | Defect::FailingDisk(slot) => 1 << slot,
                 Defect::FlappingLink | Defect::FailingDevice => self.slots(|_| true),
                 Defect::Unserved(_) | Defect::NodeDown(_) => 0,

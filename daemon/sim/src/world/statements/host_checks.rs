@@ -6,7 +6,9 @@ use std::time::Duration;
 use ringbeat_adapters::disk_watch::{REPORT_INTERVAL_NS, WRITE_INTERVAL_NS};
 use ringbeat_adapters::health::Obstacles;
 use ringbeat_adapters::node::NodeInput;
+use ringbeat_adapters::ring_port_watch::PortAnswers;
 use ringbeat_agents::{Code, Exit, Report};
+use ringbeat_common::limits::NODES_MAX;
 use ringbeat_core::failover::Key;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::policy::desired::Kind;
@@ -26,10 +28,13 @@ pub(super) struct HostChecks {
     write_at_ns: u64,
     /// For how many rounds a service has run without its port.
     portless_rounds: u32,
+    /// The answers to the last probes of the ring's ports.
+    port_answers: Option<PortAnswers>,
 }
 
 impl World {
     pub(super) fn check_host(&mut self, slot: u8) {
+        self.check_ring_ports(slot);
         let local_ns: u64 = self.local_ns(slot);
         let observer = &mut self.statements.observers[usize::from(slot)];
         let supervisor = &self.nodes[usize::from(slot)].daemon.supervisor;
@@ -45,6 +50,23 @@ impl World {
         for report in reports {
             self.tell_failover(slot, NodeInput::Obstacles(report));
         }
+    }
+
+    fn check_ring_ports(&mut self, slot: u8) {
+        let local_ns: u64 = self.local_ns(slot);
+        let supervisor = &self.nodes[usize::from(slot)].daemon.supervisor;
+        let watch = &mut self.statements.observers[usize::from(slot)].links.ring_ports;
+        let Some(peers) = watch.poll(supervisor, local_ns) else { return };
+        let silence = PortAnswers { links: u8::MAX, answered: [0; NODES_MAX] };
+        let mut next: PortAnswers = silence.clone();
+        for peer in bits(peers & self.answering()) {
+            if self.wires.lets_ring(slot, peer) && self.wires.lets_ring(peer, slot) {
+                next.answered[usize::from(peer)] = self.wires.between(self.plan.links, slot, peer);
+            }
+        }
+        let observer = &mut self.statements.observers[usize::from(slot)];
+        let last: PortAnswers = observer.checks.port_answers.replace(next).unwrap_or(silence);
+        observer.links.ring_ports.take_answers(&last, supervisor);
     }
 
     fn start_obstacles(&self, slot: u8) -> BTreeMap<String, String> {
