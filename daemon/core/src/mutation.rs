@@ -375,4 +375,6 @@ pub enum Mutation {
     DrillIgnoresExits,
     /// A lost node's services without a gate are stored only once the configuration asks for a lease.
     UnleasedNotAhead,
+    /// The target of a migration is not probed again when its lost source returns.
+    SenderForgotten,
 }

@@ -27,6 +27,7 @@ impl Executor {
             let record: &mut Record = self.own.records.entry(key.clone()).or_default();
             if is_arriving {
                 record.expect();
+                self.own.note_sender(key, order.slot);
             } else {
                 record.claim(&order);
             }

@@ -14,6 +14,9 @@ use crate::policy::signal::SignalKind;
 impl Executor {
     pub(super) fn begin_view(&mut self, context: &NodeContext) {
         self.own.set_quorate(context.quorate);
+        if context.mutation != Mutation::SenderForgotten {
+            self.own.mark_returned_senders(context.view);
+        }
         // Orders of the view before that have not begun are void.
         self.own.take_held();
         self.own.void();

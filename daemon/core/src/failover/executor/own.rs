@@ -29,6 +29,7 @@ mod prepared;
 mod reload;
 mod reprobe;
 pub(super) mod restart;
+mod senders;
 
 /// This node.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +49,7 @@ pub(super) struct Own {
     reprobes: BTreeMap<Key, reprobe::Reprobe>,
     /// Running probes that settle [`Record::may_arrive`], by the numbers of their actions.
     final_probes: BTreeSet<u64>,
+    senders: BTreeMap<Key, senders::MigrationSender>,
     /// What the agent of each was last told beside its parameters, without news of other copies: such a look says the same.
     metas: BTreeMap<Key, BTreeMap<String, String>>,
     /// The ring speaks a version of messages without [`Migration`]: what has left is known to be gone by its monitor alone.

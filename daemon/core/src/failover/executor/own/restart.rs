@@ -22,6 +22,8 @@ impl Own {
             unverified: _,
             metas: _,
             reloadable: _,
+            // A new daemon takes it that any resource which can migrate may arrive.
+            senders: _,
             // The restart waits for running actions.
             acts: _,
             looks: _,
