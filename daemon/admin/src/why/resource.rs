@@ -1,6 +1,6 @@
 //! The changes of a resource: its events are cut into changes, and each is traced back to what set it off.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::{Event, EventRecord, ScriptEvent};
 
@@ -79,15 +79,21 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
     // By instance: the node and the name of its pending action, and the node that runs it.
     let mut pending: BTreeMap<Option<&str>, (&str, &str)> = BTreeMap::new();
     let mut running: BTreeMap<Option<&str>, &str> = BTreeMap::new();
+    // The instances of a clone may have one name. These are all that have started, and whose nodes have been members since.
+    let mut started: BTreeSet<(Option<&str>, &str)> = BTreeSet::new();
     let mut is_triggered = false;
     for (at, record) in events.iter().enumerate() {
         let event = &record.details;
         is_triggered |= is_trigger(event);
         match event {
             Event::Install { left, .. } => {
-                pending.retain(|_, (node, _)| !left.iter().any(|name| name == node))
+                pending.retain(|_, (node, _)| !left.iter().any(|name| name == node));
+                started.retain(|(_, node)| !left.iter().any(|name| name == node));
             }
-            Event::DaemonStarted { .. } => pending.clear(),
+            Event::DaemonStarted { .. } => {
+                pending.clear();
+                started.clear();
+            }
             // A start that has waited for this action is dropped without a result.
             Event::ResourceFailed { action: Some(_), .. } => pending.retain(|instance, (node, action)| {
                 let may_have_waited: bool = *action == "start" && record.node.as_deref() == Some(node);
@@ -121,10 +127,22 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
             _ => pending.remove(&instance),
         };
         match event {
-            Event::ResourceStarted { .. } => running.insert(instance, node),
-            Event::ResourceStopped => running.remove(&instance),
-            _ => None,
-        };
+            Event::ResourceStarted { from } => {
+                if let Some(from) = from {
+                    started.remove(&(instance, from.as_str()));
+                }
+                started.insert((instance, node));
+                running.insert(instance, node);
+            }
+            Event::ResourceStopped => {
+                started.remove(&(instance, node));
+                match started.iter().find(|(other, _)| *other == instance) {
+                    Some((_, holder)) => running.insert(instance, holder),
+                    None => running.remove(&instance),
+                };
+            }
+            _ => {}
+        }
     }
     episodes
 }

@@ -289,3 +289,12 @@ fn the_fencing_of_a_node_that_was_never_seen_is_a_cause() {
     log.at(99_000, "n4", Event::Fenced).order(99_001, "n2", "start");
     assert_eq!(log.web()[0].cause, "n4 was fenced");
 }
+
+#[test]
+fn the_stop_of_one_instance_leaves_the_other_a_holder() {
+    let mut log = Log::new();
+    log.at(2000, "n2", quorum_gained()).started(2010, "n2", None);
+    log.configure(5000).order(5001, "n2", "stop").at(5005, "n2", Event::ResourceStopped);
+    log.lose(9000, "n1").at(9002, "n2", Event::ResourceNowhere { reason: String::new() });
+    assert_eq!(log.install(20_000, &["n1"], &[]).web()[0].summary, "web stopped on n2");
+}
