@@ -143,9 +143,13 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
         accounts.extend(changes.into_iter().map(|change| Account::new(change, skew_ms)));
     }
     let is_subject = |it: &Account| query.node.as_ref() == Some(&it.change.seen_from);
+    // A node that has stalled through a peer's fault sees only the fencing, which explains nothing of that peer.
+    let is_circular =
+        |account: &Account| query.node.is_some() && account.change.cause.ends_with(" was fenced");
     accounts.sort_by_key(|it| {
         (
             is_subject(it),
+            is_circular(it),
             it.is_minority,
             it.change.cause == NO_CAUSE,
             it.lacks_evidence(),

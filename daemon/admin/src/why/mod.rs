@@ -98,11 +98,20 @@ fn evidence(events: &[EventRecord], install: usize, node: &str) -> Option<usize>
     let before = (0..install).rev().take_while(|at| is_within(at, EVIDENCE_AGE_MAX_MS));
     // Another node's proposal can arrive before this node has any evidence of its own.
     let mut after = (install + 1..events.len()).take_while(|at| is_within(at, EVIDENCE_DELAY_MAX_MS));
+    // A node that is being fenced falls silent, whatever it was left out for.
+    let is_silenced = |at: usize| {
+        matches!(events[at].details, Event::PeerDown { .. })
+            && events[install..at].iter().any(|record| dispatches_fencing(record, node))
+    };
     // Without a link of its own this node cannot blame the peer.
     let alone: Option<usize> = before.clone().find(|at| events[*at].details == Event::Alone);
     alone
         .or_else(|| before.filter(|at| shows_absence(&events[*at], node)).last())
-        .or_else(|| after.find(|at| shows_absence(&events[*at], node)))
+        .or_else(|| after.find(|at| shows_absence(&events[*at], node) && !is_silenced(*at)))
+}
+
+fn dispatches_fencing(record: &EventRecord, node: &str) -> bool {
+    matches!(&record.details, Event::Ordered { action, target, .. } if action == "fence" && target.as_deref() == Some(node))
 }
 
 /// Whether evidence beyond this event belongs to another absence of `node`.
@@ -161,7 +170,7 @@ fn is_takeover_step(record: &EventRecord, node: &str) -> bool {
         Event::Install { left, .. } => left.iter().any(|name| name == node),
         Event::Announce { grant_wait_us } => *grant_wait_us > 0,
         Event::QuorumLost { .. } | Event::LeaseLost | Event::LeaseGained | Event::SoleSurvivor { .. } => true,
-        Event::Ordered { action, target, .. } => action == "fence" && target.as_deref() == Some(node),
+        Event::Ordered { .. } => dispatches_fencing(record, node),
         Event::Fenced | Event::FencingFailed { .. } => record.node.as_deref() == Some(node),
         _ => false,
     }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::{Event, EventRecord, ScriptEvent};
 
-use super::{Change, NO_CAUSE, cause_text, elapsed_ms, evidence, has_quorum, takeover_steps};
+use super::{
+    Change, NO_CAUSE, cause_text, dispatches_fencing, elapsed_ms, evidence, has_quorum, takeover_steps,
+};
 use crate::event_filter::is_of_resource;
 use crate::marks::{BAN, MOVE};
 
@@ -109,6 +111,9 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
         if matches!(event, Event::ResourceNowhere { .. }) && !has_quorum(&events[..at]) && is_over() {
             continue;
         }
+        if is_repeated_after_restart(events, at) {
+            continue;
+        }
         let last = episodes.last().and_then(|episode| episode.events.last()).copied();
         let is_new: bool =
             last.is_none_or(|last| pending.is_empty() && (is_triggered || begins_change(events, last, at)));
@@ -145,6 +150,25 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
         }
     }
     episodes
+}
+
+/// Whether a coordinator only says again, after its graceful restart, that a resource cannot be placed.
+fn is_repeated_after_restart(events: &[EventRecord], at: usize) -> bool {
+    let record: &EventRecord = &events[at];
+    if !matches!(record.details, Event::ResourceNowhere { .. }) {
+        return false;
+    }
+    let follows_restart: bool = events[..at]
+        .iter()
+        .rev()
+        .take_while(|earlier| !is_trigger(&earlier.details) && elapsed_ms(earlier, record) < REACTION_MS)
+        .any(|earlier| matches!(earlier.details, Event::DaemonStarted { .. }));
+    let mut since_start = events[..at]
+        .iter()
+        .rev()
+        .filter(|earlier| earlier.resource == record.resource)
+        .take_while(|earlier| !is_start(&earlier.details));
+    follows_restart && since_start.any(|earlier| earlier.details == record.details)
 }
 
 /// Whether a resource's event at `next` is no consequence of its previous one, although no trigger lies between them.
@@ -228,13 +252,12 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
 
 /// Whether these events dispatch the fencing of a node, which neither succeeds nor is ended by the node's return.
 fn awaits_fencing(events: &[EventRecord], node: &str) -> bool {
-    let is_dispatch = |record: &EventRecord| matches!(&record.details, Event::Ordered { action, target, .. } if action == "fence" && target.as_deref() == Some(node));
     let is_end = |record: &EventRecord| match &record.details {
         Event::Fenced => record.node.as_deref() == Some(node),
         Event::Install { joined, .. } => joined.iter().any(|name| name == node),
         _ => false,
     };
-    events.iter().any(is_dispatch) && !events.iter().any(is_end)
+    events.iter().any(|record| dispatches_fencing(record, node)) && !events.iter().any(is_end)
 }
 
 fn nearest_cause(events: &[EventRecord], episode: &Episode) -> Option<usize> {
@@ -299,6 +322,10 @@ fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize,
     let first = episode.events[0];
     let mut returned: Vec<&String> = Vec::new();
     let (mut is_latest, mut is_fenced) = (true, false);
+    let mut has_regained_quorum: bool = false;
+    // A start on the supposed holder shows that this node has missed the stop, as in a stall. No other node's loss explains it.
+    let starts_on_holder: bool = matches!(&events[first].details, Event::Ordered { action, .. } if action == "start")
+        && events[first].node.as_ref().is_some_and(|node| episode.holders.contains(node));
     for at in (episode.after..first).rev() {
         match &events[at].details {
             Event::Install { joined, left, .. } => {
@@ -306,13 +333,20 @@ fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize,
                 let is_recent = is_latest && elapsed_ms(&events[at], &events[first]) < REACTION_MS;
                 let mut absent = left.iter().filter(|node| !returned.contains(node));
                 let holder = absent.clone().find(|node| episode.holders.contains(node));
-                if let Some(node) = holder.or_else(|| absent.next().filter(|_| is_recent)) {
-                    return Some((at, node));
+                if let Some(node) =
+                    holder.or_else(|| absent.next().filter(|_| is_recent && !starts_on_holder))
+                {
+                    // A node that shuts down stops its resources first, so their start has only waited for quorum.
+                    let has_shut_down: bool = evidence(events, at, node).is_some_and(|found| {
+                        matches!(events[found].details, Event::PeerLeaving | Event::PeerLeft)
+                    });
+                    return (!(has_shut_down && has_regained_quorum)).then_some((at, node));
                 }
                 returned.extend(joined);
             }
             Event::DaemonStarted { graceful: false, .. } => return None,
             Event::Fenced => is_fenced = true,
+            Event::QuorumGained { .. } => has_regained_quorum = true,
             // A clone's instance on a lost node is never stopped, so that node would be blamed for every later change.
             Event::ConfigChanged { .. }
                 if !is_fenced && elapsed_ms(&events[at], &events[first]) < REACTION_MS && is_latest =>

@@ -298,3 +298,36 @@ fn the_stop_of_one_instance_leaves_the_other_a_holder() {
     log.lose(9000, "n1").at(9002, "n2", Event::ResourceNowhere { reason: String::new() });
     assert_eq!(log.install(20_000, &["n1"], &[]).web()[0].summary, "web stopped on n2");
 }
+
+#[test]
+fn a_graceful_restart_does_not_renew_an_outage() {
+    let nowhere = || Event::ResourceNowhere { reason: "no node can run it".to_owned() };
+    let mut log = Log::new();
+    log.at(2000, "n2", quorum_gained()).lose(9000, "n1").at(9002, "n2", nowhere());
+    let before = log.web();
+    log.at(99_000, "n2", Event::DaemonStarted { version: "1".to_owned(), graceful: true });
+    assert_eq!(log.at(99_020, "n2", nowhere()).web(), before);
+}
+
+#[test]
+fn a_start_after_the_holders_shutdown_has_waited_for_quorum() {
+    let mut log = Log::new();
+    log.at(9000, "n1", Event::PeerLeaving).install(9001, &[], &["n1"]);
+    log.install(20_000, &["n3"], &[]).at(20_000, "n2", quorum_gained()).order(20_001, "n2", "start");
+    assert_eq!(log.web()[0].cause, "new membership: n2 (n3 joined)");
+}
+
+#[test]
+fn a_missed_stop_is_not_blamed_on_a_bystander() {
+    let mut log = Log::new();
+    log.lose(9000, "n3").order(9002, "n1", "start").started(9010, "n1", None);
+    assert_eq!(log.web()[0].cause, "new membership: n2 (n3 left)");
+}
+
+#[test]
+fn the_silence_of_a_fenced_node_is_not_why_it_was_left_out() {
+    let mut log = Log::new();
+    log.install(9000, &[], &["n1"]).at(9001, "n2", fence("n1"));
+    log.at(9200, "n1", Event::PeerDown { missed: 4, links: 2 }).at(9201, "n1", Event::Fenced);
+    assert_eq!(log.order(9202, "n2", "start").web()[0].cause, "n1 was fenced");
+}
