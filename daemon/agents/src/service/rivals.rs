@@ -32,10 +32,10 @@ impl CheckRivals {
             Some(check) => responders(check).await,
             None => BTreeSet::new(),
         };
-        // A proxy in front of the service answers with an error while the service is down.
+        // A proxy in front of the service answers with an error while the service is down, or keeps trying its backend.
         if !found.is_empty()
             && let Some(check @ Check::Http { .. }) = check
-            && check.look(TIMEOUT).await.code == Code::Generic
+            && check.look(TIMEOUT).await.code != Code::Success
         {
             found.clear();
         }
@@ -94,4 +94,33 @@ async fn responders(check: &Check) -> BTreeSet<u64> {
         Check::Program(_) | Check::Reach { .. } => None,
     };
     pid.map(|pid| u64::from(pid.unsigned_abs())).into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_server_that_passes_the_check_is_a_rival() {
+        for (status, is_rival) in [(Some("200 OK"), true), (Some("503 Unavailable"), false), (None, false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = listener.local_addr().unwrap();
+            let check = Check::Http { address, path: "/".to_owned(), host: None, statuses: Vec::new() };
+            let server = std::thread::spawn(move || {
+                let (mut stream, _) = listener.accept().unwrap();
+                assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
+                if let Some(status) = status {
+                    write!(stream, "HTTP/1.0 {status}\r\n\r\n").unwrap();
+                }
+                (listener, stream)
+            });
+            let rivals = CheckRivals::default();
+            rivals.record(Some(&check), 0).await;
+            let _sockets = server.join().unwrap();
+            assert_eq!(rivals.remain(&check).await, is_rival, "{status:?}");
+        }
+    }
 }
