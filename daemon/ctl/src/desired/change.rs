@@ -352,11 +352,15 @@ impl Change<'_> {
             Ok(report)
                 if are_all_away(&report)
                     && inspection::needs_upgraded_nodes(before, after)
-                    && !self.manner.force
-                    && !self.manner.check =>
+                    && !self.manner.force =>
             {
-                let text: &str =
-                    "no quorum, so nothing was changed; `ringbeat mon -1` shows the missing nodes";
+                let result: &str = if self.manner.check {
+                    "the nodes cannot validate this change"
+                } else {
+                    "nothing was changed"
+                };
+                let text: String =
+                    format!("no quorum, so {result}; `ringbeat mon -1` shows the missing nodes");
                 Err(ClientError::Refused(ErrorReply::new(code::WRONG_STATE, text)).into())
             }
             Ok(mut report) => {
