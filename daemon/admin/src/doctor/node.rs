@@ -179,10 +179,10 @@ impl NodeCheck {
     /// The outages of a link that are over. A peer's restart is none.
     fn past_outages(&self, link: &DetailedLinkReport) -> Vec<Finding> {
         let name: String = format!("link {} ({})", link.id, link.interface);
-        let count = |kind: Event, peer: Option<u8>| {
+        let count = |kind: Event, peer: u8| {
             let events =
                 self.recent.iter().filter(|event| event.details == kind && event.link == Some(link.id));
-            events.filter(|event| peer.is_none() || event.node_id == peer).count()
+            events.filter(|event| event.node_id == Some(peer)).count()
         };
         let times = |count: usize| {
             if count == 1 {
@@ -193,12 +193,12 @@ impl NodeCheck {
         };
         let warning = |found: String| Finding::new("links", Health::Warning, found, LOSS_ADVICE);
         let mut findings: Vec<Finding> = Vec::new();
-        if let outages @ 1.. = count(Event::OwnLinkUp, None) {
+        if let outages @ 1.. = carrier_outages(&self.recent, link.id) {
             findings.push(warning(format!("{name} was down {}", times(outages))));
         }
         for peer in &link.peers {
             let [late, down]: [usize; 2] = [LinkUpCause::Recovered, LinkUpCause::Damped]
-                .map(|cause| count(Event::LinkUp { cause }, Some(peer.id)));
+                .map(|cause| count(Event::LinkUp { cause }, peer.id));
             let found: String = format!("{name} to {} missed its timeout {}", peer.name, times(late + down));
             if down > 0 || late > LATE_MAX {
                 findings.push(warning(found));
@@ -225,5 +225,41 @@ impl NodeCheck {
             let advice = "run `ringbeat tune` for a profile that fits, or remove the cause: CPU overcommit, swap or power saving";
             Finding::new("stalls", Health::Warning, found, advice)
         })
+    }
+}
+
+/// How often a link's carrier has returned. A peer's reboot takes the carrier of a direct cable away, and does not count.
+fn carrier_outages(events: &[EventRecord], link: u8) -> usize {
+    let mut outages: usize = 0;
+    let mut precedes_peer_start: bool = false;
+    for event in events.iter().rev().filter(|event| event.link == Some(link)) {
+        match event.details {
+            Event::OwnLinkUp if !precedes_peer_start => outages += 1,
+            Event::LinkUp { cause } => precedes_peer_start = cause == LinkUpCause::First,
+            Event::LinkDown | Event::LinkLate => precedes_peer_start = false,
+            _ => {}
+        }
+    }
+    outages
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reboot_of_a_cabled_peer_is_no_outage() {
+        let outages = |events: &[Event]| {
+            let record = |details: &Event| EventRecord {
+                link: Some(0),
+                details: details.clone(),
+                ..EventRecord::default()
+            };
+            carrier_outages(&events.iter().map(record).collect::<Vec<_>>(), 0)
+        };
+        let first = Event::LinkUp { cause: LinkUpCause::First };
+        assert_eq!(outages(&[Event::OwnLinkUp, Event::OwnLinkUp, first.clone()]), 0);
+        assert_eq!(outages(&[Event::OwnLinkUp, Event::LinkDown, first.clone(), Event::OwnLinkUp]), 2);
+        assert_eq!(outages(&[Event::OwnLinkUp, Event::LinkUp { cause: LinkUpCause::Damped }, first]), 1);
     }
 }
