@@ -87,5 +87,7 @@ mod tests {
             [500, 20, 70].map(Some)
         );
         assert_eq!(timeout_ms(&[], 1.0), None);
+        let coarse = PeerSilences { resolution_ms: 200.0, ..peer(("n2", 0.0)) };
+        assert_eq!(timeout_ms(&[coarse], 1.0), Some(400), "a shorter outage can have passed unseen");
     }
 }
