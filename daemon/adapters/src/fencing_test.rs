@@ -3,7 +3,7 @@
 //! It asks for the `status` of nodes, because that needs all that a fencing needs. `monitor` passes even if the agent cannot
 //! address any node.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
@@ -29,6 +29,10 @@ pub(crate) struct FencingTest {
     /// The first of the queue has failed once, and is repeated then.
     repeat_at_ns: Option<u64>,
     errors: Vec<String>,
+    /// By target: the devices of each fence level, except the levels in which one has failed.
+    levels: BTreeMap<String, Vec<Vec<String>>>,
+    /// A target has no such level left, or the test is incomplete.
+    lacks_level: bool,
 }
 
 impl FencingTest {
@@ -48,6 +52,9 @@ impl FencingTest {
             {
                 test.queue.push_back((device.clone(), (*target).to_owned()));
             }
+            let levels = desired.fence_levels(target).into_iter().filter(|level| !level.is_empty());
+            let names = levels.map(|level| level.iter().map(|device| device.name.clone()).collect());
+            test.levels.insert((*target).to_owned(), names.collect());
         }
         test
     }
@@ -63,6 +70,11 @@ impl FencingTest {
     /// None until the test with this id has ended.
     pub(crate) fn errors(&self, id: u64) -> Option<Vec<String>> {
         (self.id == Some(id) && self.queue.is_empty()).then(|| self.errors.clone())
+    }
+
+    /// Whether each target can be fenced in spite of the errors.
+    pub(crate) const fn has_working_levels(&self) -> bool {
+        !self.lacks_level
     }
 
     /// The next run, if it is due.
@@ -110,6 +122,7 @@ impl FencingTest {
     }
 
     pub(crate) fn interrupt(&mut self) {
+        self.lacks_level |= !self.queue.is_empty();
         self.end_run(Some("a node has left during the test".to_owned()));
         self.queue.clear();
     }
@@ -120,6 +133,32 @@ impl FencingTest {
             && let Some(error) = error
         {
             self.errors.push(format!("the device {} ({}) for {target}: {error}", device.name, device.agent));
+            let levels: &mut Vec<Vec<String>> = self.levels.entry(target).or_default();
+            levels.retain(|level| !level.contains(&device.name));
+            self.lacks_level |= levels.is_empty();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_needs_one_level_whose_devices_all_work() {
+        let text = "
+            fence_device = [{ name = 'ipmi', agent = 'a' }, { name = 'pdu1', agent = 'a' }, { name = 'pdu2', agent = 'a' }]
+            fence_level = [{ node = 'n2', devices = ['ipmi'] }, { node = 'n2', devices = ['pdu1', 'pdu2'] }]";
+        let desired: Desired = toml::from_str(text).unwrap();
+        for (failing, is_enough) in
+            [([true, false, false], true), ([false, true, true], true), ([true, false, true], false)]
+        {
+            let mut test = FencingTest::new(1, &desired, "n1", &["n1", "n2"]);
+            for fails in failing {
+                test.end_run(fails.then(String::new));
+            }
+            assert!(test.errors(1).is_some_and(|errors| !errors.is_empty()));
+            assert_eq!(test.has_working_levels(), is_enough, "{failing:?}");
         }
     }
 }

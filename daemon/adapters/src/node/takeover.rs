@@ -202,6 +202,7 @@ impl FailoverNode {
             has_command: engine.has_command,
             step_error: engine.error,
             fencing_errors: self.takeover.fencing_test.errors(query.id),
+            has_working_levels: self.takeover.fencing_test.has_working_levels(),
         }
     }
 }

@@ -51,6 +51,8 @@ pub struct TakeoverAnswer {
     pub step_error: Option<String>,
     /// None until it has tested the fence devices.
     pub fencing_errors: Option<Vec<String>>,
+    /// In spite of those, each tested node has a fence level whose devices work.
+    pub has_working_levels: bool,
 }
 
 impl TakeoverAnswer {

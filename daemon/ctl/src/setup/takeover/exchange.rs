@@ -134,13 +134,16 @@ impl<'a> EngineExchange<'a> {
         if members::has_devices(&self.state.desired) {
             self.cluster.output.narrate(|_| "Testing the fence devices\n".to_owned());
         }
-        let errors: Vec<String> = members::fencing_errors(
+        let result: members::FencingErrors = members::fencing_errors(
             &self.cluster,
             &self.state.desired,
             &self.hosts.names,
             self.hosts.timeout,
         )?;
-        if errors.is_empty() {
+        if !result.is_refused(self.state.is_forced) {
+            for error in &result.errors {
+                self.cluster.output.warn(&format!("accepted with --force: {error}"));
+            }
             return Ok(());
         }
         let message: &str = if self.hosts.has_claim() {
@@ -148,7 +151,8 @@ impl<'a> EngineExchange<'a> {
         } else {
             "a fence device fails under Ringbeat"
         };
-        Err(refusal(message, "").quoting(&errors.join("\n")).into())
+        let help: &str = if result.is_fatal { "" } else { "another fence level works; --force accepts that" };
+        Err(refusal(message, help).quoting(&result.errors.join("\n")).into())
     }
 
     fn enter(&self, from: Option<MigrationPhase>, to: Option<MigrationPhase>) -> Result<(), Failure> {

@@ -100,30 +100,51 @@ pub(super) fn await_owner(cluster: &Cluster<'_>, timeout: Duration) -> Option<Re
     owner
 }
 
+/// The result of a test of the fence devices.
+#[derive(Default)]
+pub(super) struct FencingErrors {
+    pub(super) errors: Vec<String>,
+    /// Some node has no fence level that works.
+    pub(super) is_fatal: bool,
+}
+
+impl FencingErrors {
+    /// `--force` accepts a failing device only if another level can stand in for it.
+    pub(super) const fn is_refused(&self, is_forced: bool) -> bool {
+        self.is_fatal || !self.errors.is_empty() && !is_forced
+    }
+}
+
 /// The errors of the fence devices. The nodes test in turn, because many devices allow one session.
 pub(super) fn fencing_errors(
     cluster: &Cluster<'_>,
     desired: &Desired,
     nodes: &[String],
     timeout: Duration,
-) -> Result<Vec<String>, Failure> {
+) -> Result<FencingErrors, Failure> {
     let id: u64 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
-    let mut errors: Vec<String> = Vec::new();
+    let mut result = FencingErrors::default();
     for node in nodes.iter().filter(|_| has_devices(desired)) {
         let query = TakeoverQuery { tester: Some(node.clone()), id };
         let mut found: Option<Vec<String>> = None;
+        let mut has_working_levels: bool = false;
         poll::until::<Failure>(timeout, POLL_INTERVAL, || {
             let Some(mut answers) = ask(cluster, &query)? else { return Ok(false) };
-            found = match answers.remove(node) {
+            let answer: Option<TakeoverAnswer> = answers.remove(node);
+            has_working_levels = answer
+                .as_ref()
+                .is_some_and(|answer| answer.fencing_errors.is_some() && answer.has_working_levels);
+            found = match answer {
                 Some(answer) => answer.fencing_errors,
                 None => Some(vec!["it has left the cluster".to_owned()]),
             };
             Ok(found.is_some())
         })?;
         let found: Vec<String> = found.unwrap_or_else(|| vec!["the test has not ended in time".to_owned()]);
-        errors.extend(found.iter().map(|error| format!("{node} could not fence: {error}")));
+        result.is_fatal |= !found.is_empty() && !has_working_levels;
+        result.errors.extend(found.iter().map(|error| format!("{node} could not fence: {error}")));
     }
-    Ok(errors)
+    Ok(result)
 }
 
 pub(super) const fn has_devices(desired: &Desired) -> bool {

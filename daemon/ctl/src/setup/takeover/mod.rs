@@ -262,11 +262,11 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &TakeoverOptions) -> Result<Exi
     let mut report = TakeoverReport::new(&cluster, &state, &mut hosts, engine, options.undo)?;
     let mut is_refused = !report.objections.is_empty() && !options.force;
     if options.check && !options.undo {
-        // The takeover itself begins with this test, and --force does not skip it.
-        let errors: Vec<String> =
+        // The takeover itself begins with this test.
+        let result: members::FencingErrors =
             members::fencing_errors(&cluster, &state.desired, &hosts.names, hosts.timeout)?;
-        is_refused |= !errors.is_empty();
-        report.objections.extend(errors);
+        is_refused |= result.is_refused(options.force);
+        report.objections.extend(result.errors);
     }
     let preview = report.preview(options.undo);
     if options.check {
