@@ -96,6 +96,11 @@ fn replace(ctx: &mut Ctx) -> Result<()> {
     cluster(lab, "replace-node n3 n4", 1, "has not shut down cleanly")?;
     cluster(lab, "replace-node n3 n4 --off", 0, "now has the nodes n1, n2, n4.")?;
     is_done(lab, &["n1", "n2", "n4"], 3)?;
+
+    ctx.step("the dead node is repaired, and returns with its old files");
+    lab.boot("n3")?;
+    cluster(lab, "add-node n3", 0, "now has the nodes")?;
+    wait("n3 is a member", || Ok(client(&n1)?.quorum()?.total_votes == 4))?;
     serving.is_undisturbed()?;
     serving.finish()
 }

@@ -8,7 +8,7 @@ use ringbeat_lab::{Cut, Lab, LabSpec, StartOptions};
 
 use crate::support::commands::{prints, ringbeat, shell};
 use crate::support::config_apply::command;
-use crate::support::expect::all_up;
+use crate::support::expect::{PATIENCE, all_up};
 use crate::support::node_config::configure;
 use crate::support::resources::LONG;
 use crate::support::sample_service::{WEB, web_on_n1};
@@ -62,6 +62,15 @@ fn refusals(ctx: &mut Ctx) -> Result<()> {
     shell(&n1, "cp /bin/sleep /run/app")?;
     ringbeat(&n1, add, 0)?;
 
+    ctx.step("without a daemon, the log cannot tell a group from a resource that has not changed");
+    let n3 = lab.node("n3")?;
+    n3.stop(PATIENCE)?;
+    let code = prints(&n3, "why shop", &["name a member"])?;
+    ensure!(code != 0, "why ends with {code}");
+    n3.start(&StartOptions::default())?;
+    n3.wait_ready(PATIENCE)?;
+    prints(&n3, "mon -1", &["3 of 3 nodes online"])?;
+
     ctx.step("all nodes apply the same file at once");
     for round in 0..3 {
         let text = format!(
@@ -103,7 +112,7 @@ fn other_nodes(ctx: &mut Ctx) -> Result<()> {
     shell(&n1, "rm /run/broken")?;
     lab.heal(None)?;
     prints(&n3, "mon -1", &["OK:"])?;
-    prints(&n3, "doctor", &["links: warning: on n1: link 1", "to n2 missed its timeout"])?;
+    prints(&n3, "doctor", &["links: warning: on n1: link 1", "to n2 missed its timeout", " found ("])?;
     lab.down()
 }
 
@@ -123,5 +132,8 @@ fn new_cluster(ctx: &mut Ctx) -> Result<()> {
             "{text}"
         );
     }
+    let with_track = format!("{WEB}[[track]]\nname = 'dns'\ncommand = ['/bin/true']\n");
+    let (code, text) = command(&n1, &with_track, &["--check"])?;
+    ensure!(code != 0 && text.contains("no quorum") && !text.contains("older release"), "{text}");
     lab.down()
 }
