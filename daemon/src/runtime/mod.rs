@@ -345,7 +345,10 @@ impl Runtime {
             self.feed_addresses(addresses::Input::Report(report));
         }
         while let Some(message) = self.threads.inbox.mailbox.take() {
-            self.active_ns = self.now_ns;
+            // These answers come every second, and would keep the loop from ever being idle.
+            if !matches!(message, MainMessage::PortAnswers(_)) {
+                self.active_ns = self.now_ns;
+            }
             self.take(message);
         }
         while let Some(input) = self.writes.poll(&self.files.reserve) {
