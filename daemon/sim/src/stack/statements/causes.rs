@@ -219,9 +219,11 @@ impl IncidentHistory {
                 .iter()
                 .filter(|change| change.ended >= began && !change.summary.ends_with("joined the cluster"))
             {
-                // A node loses quorum through the faults of others.
-                let may_be_other: bool =
-                    change.summary.contains("lost quorum") || change.summary.contains("lost contact");
+                // A node loses quorum through the faults of others. One that was cut off may fence a peer whose shutdown it has missed.
+                let may_be_other: bool = change.summary.contains("lost quorum")
+                    || change.summary.contains("lost contact")
+                    || change.summary.contains("was fenced")
+                        && change.cause.contains("lost contact with all peers");
                 let is_true = |cause: &TrueCause| match cause {
                     TrueCause::Incident(incident) => {
                         (incident.slot == slot || may_be_other) && cause.is_named_by(&change.cause)
