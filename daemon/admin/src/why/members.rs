@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use ringbeat_control::{Event, EventRecord};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, NO_CAUSE, node_changes, resource_changes};
+use super::{CUT_OFF, Change, NO_CAUSE, node_changes, resource_changes};
 use crate::event_filter::is_of_resource;
 use crate::event_log::time_of;
 
@@ -102,11 +102,16 @@ impl Account {
         Self { begin_ms: ms(&change.time), end_ms: ms(&change.ended), skew_ms, is_minority, change }
     }
 
-    /// Its node has seen an action or a departure, and nothing that led to it. So it is after a stall.
+    /// Its node has seen an action, a departure or a fencing, and nothing that led to it. So it is after a stall.
     fn lacks_evidence(&self) -> bool {
         let Change { cause, timeline, .. } = &self.change;
         let is_event: bool = timeline.iter().any(|step| cause.contains(&step.message));
-        !is_event || cause.ends_with(" left)")
+        !is_event || cause.ends_with(" left)") || cause.ends_with(" was fenced")
+    }
+
+    /// Its node heard no peer, so it knows less than another node without quorum.
+    fn was_cut_off(&self) -> bool {
+        self.change.cause.contains(CUT_OFF.trim_start_matches("this node"))
     }
 
     /// Whether it has only the result of an action that another node has seen earlier. A node learns of those when it returns.
@@ -151,6 +156,7 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
             is_subject(it),
             is_circular(it),
             it.is_minority,
+            it.was_cut_off(),
             it.change.cause == NO_CAUSE,
             it.lacks_evidence(),
             Reverse((it.change.timeline.len(), it.change.summary.len())),
@@ -178,7 +184,17 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
         }
     }
     chosen.sort_by_key(|it| Reverse(it.end_ms));
-    chosen.into_iter().take(query.count).map(|it| it.change.clone()).collect()
+    let mut changes: Vec<Change> = Vec::new();
+    for account in chosen.into_iter().take(query.count) {
+        let mut change: Change = account.change.clone();
+        if is_circular(account)
+            && let Some(other) = accounts.iter().find(|other| other.is_same(account) && !is_circular(other))
+        {
+            change.cause.clone_from(&other.change.cause);
+        }
+        changes.push(change);
+    }
+    changes
 }
 
 #[cfg(test)]
@@ -228,6 +244,25 @@ mod tests {
         let present = || history("n1", 0, &[(10, "started", &["ordered"])]);
         assert_eq!(joined(None, [present(), history("n2", 0, &[(20, "started", &[])])]), ["n1: started"]);
         assert_eq!(joined(None, [present(), history("n2", 0, &[(20, "started", &["ordered"])])]).len(), 2);
+    }
+
+    #[test]
+    fn the_cause_is_that_of_the_node_which_knows_most() {
+        let cause = |causes: [(&str, &str); 2]| {
+            let histories = causes.map(|(node, cause)| {
+                let (name, mut history) = history(node, 0, &[(10, "n1 was fenced", &["quorum_lost"])]);
+                history.changes[0].cause = cause.to_owned();
+                (name, history)
+            });
+            let query = HistoryQuery { node: Some("n1".to_owned()), count: 9, ..HistoryQuery::default() };
+            let mut histories = BTreeMap::from(histories);
+            if let Some(own) = histories.get_mut("n1") {
+                own.changes[0].timeline.clear();
+            }
+            join(&query, histories).remove(0).cause
+        };
+        assert_eq!(cause([("n2", "n2 lost contact with all peers"), ("n3", "n1 stalled")]), "n1 stalled");
+        assert_eq!(cause([("n2", "n1 was fenced"), ("n1", "a crash")]), "a crash");
     }
 
     #[test]

@@ -96,6 +96,8 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
                 pending.clear();
                 started.clear();
             }
+            // A start that was dispatched before the loss of quorum has been dropped.
+            Event::QuorumGained { .. } => pending.retain(|_, (_, action)| *action != "start"),
             // A start that has waited for this action is dropped without a result.
             Event::ResourceFailed { action: Some(_), .. } => pending.retain(|instance, (node, action)| {
                 let may_have_waited: bool = *action == "start" && record.node.as_deref() == Some(node);

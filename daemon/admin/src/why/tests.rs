@@ -331,3 +331,11 @@ fn the_silence_of_a_fenced_node_is_not_why_it_was_left_out() {
     log.at(9200, "n1", Event::PeerDown { missed: 4, links: 2 }).at(9201, "n1", Event::Fenced);
     assert_eq!(log.order(9202, "n2", "start").web()[0].cause, "n1 was fenced");
 }
+
+#[test]
+fn a_start_that_was_dropped_with_quorum_ends_its_change() {
+    let mut log = Log::new();
+    log.configure(9000).order(9001, "n1", "stop").at(9005, "n1", Event::ResourceStopped);
+    log.order(9006, "n2", "start").install(20_000, &["n3"], &[]).at(20_000, "n2", quorum_gained());
+    assert_eq!(log.order(20_001, "n3", "start").web()[0].cause, "new membership: n2 (n3 joined)");
+}
