@@ -106,7 +106,11 @@ impl Account {
     fn lacks_evidence(&self) -> bool {
         let Change { cause, timeline, .. } = &self.change;
         let is_event: bool = timeline.iter().any(|step| cause.contains(&step.message));
-        !is_event || cause.ends_with(" left)") || cause.ends_with(" was fenced")
+        !is_event || cause.ends_with(" left)") || self.blames_fencing()
+    }
+
+    fn blames_fencing(&self) -> bool {
+        self.change.cause.ends_with(" was fenced")
     }
 
     /// Its node heard no peer, so it knows less than another node without quorum.
@@ -149,8 +153,7 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
     }
     let is_subject = |it: &Account| query.node.as_ref() == Some(&it.change.seen_from);
     // A node that has stalled through a peer's fault sees only the fencing, which explains nothing of that peer.
-    let is_circular =
-        |account: &Account| query.node.is_some() && account.change.cause.ends_with(" was fenced");
+    let is_circular = |account: &Account| query.node.is_some() && account.blames_fencing();
     accounts.sort_by_key(|it| {
         (
             is_subject(it),
@@ -187,8 +190,14 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
     let mut changes: Vec<Change> = Vec::new();
     for account in chosen.into_iter().take(query.count) {
         let mut change: Change = account.change.clone();
-        if is_circular(account)
-            && let Some(other) = accounts.iter().find(|other| other.is_same(account) && !is_circular(other))
+        // Another account may name the fault behind a fencing. That of a resource has to agree on the outcome.
+        let explains = |other: &&Account| {
+            let has_same_outcome: bool =
+                query.node.is_some() || other.change.summary == account.change.summary;
+            other.is_same(account) && has_same_outcome && !other.blames_fencing()
+        };
+        if account.blames_fencing()
+            && let Some(other) = accounts.iter().find(explains)
         {
             change.cause.clone_from(&other.change.cause);
         }
