@@ -117,8 +117,9 @@ fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
             continue;
         }
         let last = episodes.last().and_then(|episode| episode.events.last()).copied();
-        let is_new: bool =
-            last.is_none_or(|last| pending.is_empty() && (is_triggered || begins_change(events, last, at)));
+        let is_new: bool = last.is_none_or(|last| {
+            pending.is_empty() && (is_triggered || begins_change(events, last, at, !started.is_empty()))
+        });
         if is_new {
             let holders = running.values().map(|node: &&str| (*node).to_owned()).collect();
             episodes.push(Episode { events: Vec::new(), holders, after: last.map_or(0, |last| last + 1) });
@@ -174,18 +175,18 @@ fn is_repeated_after_restart(events: &[EventRecord], at: usize) -> bool {
 }
 
 /// Whether a resource's event at `next` is no consequence of its previous one, although no trigger lies between them.
-fn begins_change(events: &[EventRecord], previous: usize, next: usize) -> bool {
+fn begins_change(events: &[EventRecord], previous: usize, next: usize, is_running: bool) -> bool {
     let (before, record): (&EventRecord, &EventRecord) = (&events[previous], &events[next]);
     let pause_ms: f64 = elapsed_ms(before, record);
     let is_settled: bool =
         is_start(&before.details) || matches!(&before.details, Event::Done { action } if action == "promote");
     let is_stop: bool = matches!(&record.details, Event::Ordered { action, .. } if matches!(action.as_str(), "stop" | "demote" | "migrate_to"));
     let is_disturbance: bool = is_stop || is_failure(&record.details);
-    let ends_service: bool =
-        is_settled && (is_disturbance || matches!(record.details, Event::ResourceNowhere { .. }));
+    let is_nowhere: bool = matches!(record.details, Event::ResourceNowhere { .. });
+    let ends_service: bool = is_settled && (is_disturbance || is_nowhere);
     // The change of a clone can end with the stop of one instance, while the others run on.
-    let is_of_other_instance: bool =
-        is_disturbance && before.details == Event::ResourceStopped && before.node != record.node;
+    let is_of_other_instance: bool = before.details == Event::ResourceStopped
+        && (is_disturbance && before.node != record.node || is_nowhere && is_running);
     let has_new_scores = || score_changes(events, previous + 1, next).next().is_some();
     ends_service
         || pause_ms > PAUSE_MS

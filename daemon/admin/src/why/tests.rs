@@ -339,3 +339,13 @@ fn a_start_that_was_dropped_with_quorum_ends_its_change() {
     log.order(9006, "n2", "start").install(20_000, &["n3"], &[]).at(20_000, "n2", quorum_gained());
     assert_eq!(log.order(20_001, "n3", "start").web()[0].cause, "new membership: n2 (n3 joined)");
 }
+
+#[test]
+fn the_end_of_the_last_instance_is_a_change_of_its_own() {
+    let mut log = Log::new();
+    log.at(2000, "n2", quorum_gained()).started(2010, "n2", None);
+    log.configure(5000).order(5001, "n2", "stop").at(5005, "n2", Event::ResourceStopped);
+    log.at(9000, "n1", Event::ResourceNowhere { reason: String::new() }).order(9001, "n1", "stop");
+    log.at(9005, "n1", Event::ResourceStopped).at(9010, "n1", Event::PeerLeaving);
+    assert_eq!(log.web()[0].cause, "n1 announced a clean shutdown");
+}
