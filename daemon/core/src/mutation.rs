@@ -377,4 +377,6 @@ pub enum Mutation {
     UnleasedNotAhead,
     /// The target of a migration is not probed again when its lost source returns.
     SenderForgotten,
+    /// A stop without quorum waits for the probes of other nodes.
+    StopAwaitsProbes,
 }

@@ -28,6 +28,10 @@ impl Graph {
         self.steps[step].task
     }
 
+    pub(super) fn node(&self, step: StepId) -> &str {
+        &self.steps[step].node
+    }
+
     /// `then` waits for `first`, whatever else is wanted.
     pub(super) fn firm(&mut self, first: StepId, then: StepId) {
         if first != then {

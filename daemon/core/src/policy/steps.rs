@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::board::{Board, Host, HostId, Shape, UnitId};
+use super::board::{Board, Host, HostId, Reason, Shape, UnitId};
 use super::course::Course;
 use super::desired::{Action, Discovery, Fence, Kind, Operation, OrderKind, PlacementStrategy, Role};
 use super::graph::{Graph, StepId};
@@ -13,6 +13,7 @@ use super::hold::ResourceHold;
 use super::plan::{Step, Task};
 use super::status::{Changed, Instance, NodeState};
 use super::turn::{Turn, opposite};
+use crate::mutation::Mutation;
 
 /// The steps of one single, by what they do.
 #[derive(Clone, Debug, Default)]
@@ -336,7 +337,18 @@ impl<'b, 'a> Drawing<'b, 'a> {
     /// What a probe may yet find gone is neither watched nor told anything.
     pub(super) fn wait_for_checks(&mut self, unit: UnitId, step: StepId) {
         let Some(resource) = self.board.units[unit].resource else { return };
-        self.checks[resource].iter().for_each(|probe| self.graph.firm(*probe, step));
+        for probe in self.checks[resource].clone() {
+            if !self.is_due_without(unit, probe, step) {
+                self.graph.firm(probe, step);
+            }
+        }
+    }
+
+    /// Without quorum a unit stops whatever another node's probe finds. That node may lack the configuration, and never probe.
+    fn is_due_without(&self, unit: UnitId, probe: StepId, step: StepId) -> bool {
+        let lacks_quorum: bool = self.board.units[unit].reason == Reason::NoQuorum;
+        let is_elsewhere: bool = self.graph.node(probe) != self.graph.node(step);
+        lacks_quorum && is_elsewhere && self.board.mutation != Mutation::StopAwaitsProbes
     }
 
     pub(super) fn wait_for_probes(&mut self, unit: UnitId, step: StepId) {
@@ -543,7 +555,11 @@ impl<'b, 'a> Drawing<'b, 'a> {
             while let Some(then) = open.pop() {
                 open.extend(followers[then].iter().copied().filter(|next| met.insert(*next)));
                 for step in self.deeds[then].all() {
-                    probes.iter().for_each(|probe| self.graph.firm_unless_fence(*probe, step));
+                    for probe in probes {
+                        if !self.is_due_without(then, *probe, step) {
+                            self.graph.firm_unless_fence(*probe, step);
+                        }
+                    }
                 }
             }
         }

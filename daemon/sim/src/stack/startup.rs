@@ -65,6 +65,24 @@ fn loss_during_a_restart(number: u64) -> Seed {
     seed
 }
 
+/// Quorum is lost while two daemons are away. One of them has never stored the configuration, so it cannot probe its clone instance.
+fn restart_without_a_configuration(number: u64) -> Seed {
+    let resource = format!("{FENCED}[[clone]]\nname = 'all'\nof = 'r0'");
+    let seed = Seed::quiet(number, 4, &resource).with([
+        (40, 1160, Fault::DiskHangs(3)),
+        (1000, 100, Fault::Kill(0)),
+        (1000, 400, Fault::Kill(3)),
+        (1000, 9000, Fault::Crash(1)),
+        (1000, 9000, Fault::Crash(2)),
+    ]);
+    seed.edit(0, |desired| desired.cluster.no_quorum_policy = NoQuorumPolicy::Stop)
+}
+
+#[test]
+fn a_member_that_cannot_probe_delays_no_stop_without_quorum() {
+    holds(30, restart_without_a_configuration);
+}
+
 #[test]
 fn a_holder_serves_through_a_loss_during_a_restart() {
     holds(30, loss_during_a_restart);
@@ -86,6 +104,7 @@ fn a_power_off_does_not_count_while_its_target_is_heard() {
 }
 
 caught! {
+    stop_awaits_probes: stopped_without_quorum by StopAwaitsProbes in restart_without_a_configuration;
     restart_unawaited: expected_holder by RestartUnawaited in loss_during_a_restart;
     stored_trusted: undisturbed by StoredTrusted in start_behind_a_cut;
     power_off_trusted: fence_before_start by PowerOffTrusted in wrong_outlet;
