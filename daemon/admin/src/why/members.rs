@@ -113,6 +113,10 @@ impl Account {
         self.change.cause.ends_with(" was fenced")
     }
 
+    fn is_first_join(&self) -> bool {
+        self.change.summary.ends_with(super::node::JOINED)
+    }
+
     /// Its node heard no peer, so it knows less than another node without quorum.
     fn was_cut_off(&self) -> bool {
         self.change.cause.contains(CUT_OFF.trim_start_matches("this node"))
@@ -138,6 +142,7 @@ impl Account {
                 || self.change.summary == other.change.summary
                     && gap_ms.min(uncorrected_ms) <= 2 * SKEW_MIN_MS
                 || (self.is_minority || other.is_minority)
+                    && self.is_first_join() == other.is_first_join()
                     && (self.begin_ms - other.begin_ms).abs() <= PARTITION_MS)
     }
 }
@@ -229,6 +234,16 @@ mod tests {
     fn joined(node: Option<&str>, histories: [(String, NodeHistory); 2]) -> Vec<String> {
         let query = HistoryQuery { node: node.map(str::to_owned), count: 9, ..HistoryQuery::default() };
         join(&query, histories.into()).iter().map(|it| format!("{}: {}", it.seen_from, it.summary)).collect()
+    }
+
+    #[test]
+    fn a_loss_soon_after_the_first_join_is_a_change_of_its_own() {
+        let joined_first = history("n1", 0, &[(1, "n3 joined the cluster", &["install"])]);
+        let lost = history("n2", 0, &[(4, "n3 was lost", &["peer_down", "quorum_lost"])]);
+        assert_eq!(
+            joined(Some("n3"), [joined_first, lost]),
+            ["n2: n3 was lost", "n1: n3 joined the cluster"]
+        );
     }
 
     #[test]

@@ -11,6 +11,8 @@ const MOVES_MAX: usize = 10;
 /// The cause of an absence for which a node has no evidence of its own.
 pub(super) const NO_EVIDENCE: &str =
     "answered heartbeats, but could not stay a member; check the firewalls, and its links to the other nodes";
+/// The summary of a node's first join ends with this.
+pub(super) const JOINED: &str = "joined the cluster";
 
 /// The last `count` changes of `node` as the events of `own` show them, newest first.
 pub fn node_changes(events: &[EventRecord], node: &str, own: &str, count: usize) -> Vec<Change> {
@@ -30,7 +32,7 @@ fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> 
     if has_joined(&events[at], node) {
         // A return is the end of the absence before it. Only the first join that the log has stands alone.
         let is_first = !events[..at].iter().rev().any(|it| has_left(it, node) || has_joined(it, node));
-        let (summary, cause) = (format!("{node} joined the cluster"), format!("{node} answers heartbeats"));
+        let (summary, cause) = (format!("{node} {JOINED}"), format!("{node} answers heartbeats"));
         return is_first.then(|| Change::new(events, vec![at], summary, cause));
     }
     if !has_left(&events[at], node) {

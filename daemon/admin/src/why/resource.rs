@@ -224,6 +224,7 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
             .or_else(|| recent_fencing(events, episode))
             // The resources of a node that shuts down can displace others.
             .or_else(|| later_shutdowns(events, episode).next())
+            .or_else(|| recent_graceful_restart(events, episode))
     };
     steps.extend(cause);
     let cause = match (cause, &events[first].details) {
@@ -374,6 +375,19 @@ fn recent_fencing(events: &[EventRecord], episode: &Episode) -> Option<usize> {
     (episode.after..first).rev().take_while(|at| !is_trigger(&events[*at].details)).find(|at| {
         events[*at].details == Event::Fenced && elapsed_ms(&events[*at], &events[first]) < REACTION_MS
     })
+}
+
+/// The graceful restart right before a change. Its probes find a resource that has ended while nothing monitored it.
+fn recent_graceful_restart(events: &[EventRecord], episode: &Episode) -> Option<usize> {
+    let first: usize = episode.events[0];
+    (episode.after..first).rev().take_while(|at| elapsed_ms(&events[*at], &events[first]) < REACTION_MS).find(
+        |at| {
+            matches!(
+                events[*at].details,
+                Event::PeerHandoverDone | Event::DaemonStarted { graceful: true, .. }
+            )
+        },
+    )
 }
 
 /// Whether an action's reason, as any release logs it, is a node's shutdown.

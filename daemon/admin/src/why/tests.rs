@@ -349,3 +349,11 @@ fn the_end_of_the_last_instance_is_a_change_of_its_own() {
     log.at(9005, "n1", Event::ResourceStopped).at(9010, "n1", Event::PeerLeaving);
     assert_eq!(log.web()[0].cause, "n1 announced a clean shutdown");
 }
+
+#[test]
+fn a_graceful_restart_can_reveal_an_outage() {
+    let mut log = Log::new();
+    log.at(2000, "n2", quorum_gained()).at(99_000, "n1", Event::PeerHandoverDone);
+    log.at(99_002, "n2", Event::ResourceNowhere { reason: "no node can run it".to_owned() });
+    assert_eq!(log.web()[0].cause, "n1 completed its graceful restart");
+}
