@@ -379,4 +379,12 @@ pub enum Mutation {
     SenderForgotten,
     /// A stop without quorum waits for the probes of other nodes.
     StopAwaitsProbes,
+    /// A node that has shut down and left an unmanaged resource counts as not probed once the maintenance ends.
+    LeaverUnknown,
+    /// A row does not say that its node runs resources.
+    ServingUntold,
+    /// A watchdog counts as disarmed until its arming has returned.
+    ArmingForgotten,
+    /// A joining node with more votes at once expels a member that it has not met yet.
+    NewcomerDisplaces,
 }

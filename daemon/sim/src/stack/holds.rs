@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::Score;
 use ringbeat_core::policy::desired::{Colocation, Desired, Group, Location, Node, Role};
 
@@ -181,6 +182,35 @@ fn slow_start(number: u64, dice: &mut SplitMix) -> Seed {
     seed.story.deeds.push((dice.within(4000, 13_000) * MS, Deed::Unplug(pick_node(&seed, dice), 3000)));
     seed.plan.interval_ns = 20 * MS;
     end_at(seed, 14_000)
+}
+
+/// The holder of an address shuts down in maintenance mode, and is away when that ends. It runs nothing that needs fencing.
+/// In odd histories, a resource is added that it has never probed.
+fn absent_after_maintenance(number: u64) -> Seed {
+    let places: &str = "location = [{ name = 'a', resource = 'ip', node = 'n2', score = 50 }, \
+        { name = 'b', resource = 'r0', node = 'n0', score = 50 }]\n";
+    let mut seed: Seed = Seed::quiet(number, 3, &format!("{places}{ADDRESS}{FENCED}"));
+    apply(&mut seed, 800, |desired| desired.cluster.maintenance_mode = true);
+    apply(&mut seed, 2000, |desired| {
+        if number % 2 == 1 {
+            let mut added = desired.resources[1].clone();
+            added.name = "r1".to_owned();
+            desired.resources.push(added);
+        }
+    });
+    seed.story.deeds.push((1200 * MS, Deed::Leave(2)));
+    seed.story.leaver = Some(2);
+    seed
+}
+
+#[test]
+fn a_node_that_shut_down_in_maintenance_is_not_fenced_for_what_it_never_ran() {
+    holds(40, absent_after_maintenance);
+    // The promises accept the fencing of any absent node.
+    for number in [1, 3] {
+        let is_fenced = |mutation| absent_after_maintenance(number).at(3400, mutation).upper.met.fenced != 0;
+        assert_eq!([Mutation::None, Mutation::LeaverUnknown].map(is_fenced), [false, true], "seed {number}");
+    }
 }
 
 #[test]

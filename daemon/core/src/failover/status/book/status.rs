@@ -45,8 +45,16 @@ impl Book {
                     && is_other
                     && catalogue.resource(&key.resource).is_some()
             };
+            // A node that shuts down is probed first. What it leaves running makes nothing else on it unknown.
+            let has_left_probed: bool = state == NodeState::Unclean
+                && traits.is_released
+                && traits.searched != 0
+                && !node.is_blank()
+                && self.mutation != Mutation::LeaverUnknown;
             let is_stale = |key: &Key, it: &Record| {
-                needs_probe((&peer.name, node), key, it, catalogue) && self.mutation != Mutation::StaleTrusted
+                needs_probe((&peer.name, node), key, it, catalogue)
+                    && (it.is_active() || !has_left_probed)
+                    && self.mutation != Mutation::StaleTrusted
             };
             let is_unknown = |key: &Key, it: &Record| {
                 let may_have_arrived = || it.may_arrive && catalogue.is_probed(key) && !self.is_located(key);
@@ -82,7 +90,8 @@ impl Book {
                 unreachable_ms: None,
                 may_rejoin: false,
                 rejoin_ms: None,
-                probed: is_searched && !node.records.iter().any(|(key, record)| is_unknown(key, record)),
+                probed: (is_searched || has_left_probed)
+                    && !node.records.iter().any(|(key, record)| is_unknown(key, record)),
                 silent: traits.is_silent && state == NodeState::Online,
                 notes: catalogue.desired.notes.nodes.get(&peer.name).map(values).unwrap_or_default(),
                 attributes: values(&traits.attributes),
