@@ -27,6 +27,8 @@ pub(crate) struct Process {
     pub(crate) is_own: bool,
     /// Its start has succeeded, a probe has found it running, or it could not be stopped.
     pub(crate) is_up: bool,
+    /// The source of the live migration that has brought it, until `migrate_from` succeeds.
+    pub(crate) sender: Option<u8>,
 }
 
 impl Agents {
@@ -37,7 +39,7 @@ impl Agents {
         match act.task {
             Task::Start | Task::MigrateFrom => {
                 let is_own = act.resource.kind == Some(Kind::Service);
-                let process = Process { role: Role::Started, is_own, is_up: false };
+                let process = Process { role: Role::Started, is_own, is_up: false, sender: None };
                 self.running.insert(act.key.clone(), process);
             }
             // From here on it may be promoted; after a demotion has succeeded it is not.
@@ -60,7 +62,7 @@ impl Agents {
             Task::Probe if is_well => {
                 // A former daemon may have begun to start it: whoever finds it running need not know.
                 if let Some(process) = self.running.get_mut(&act.key) {
-                    process.is_up = true;
+                    (process.is_up, process.sender) = (true, None);
                 }
                 return self.look(&act.key);
             }

@@ -204,7 +204,7 @@ impl World {
             self.service.neighbours.insert(address, slot);
             self.tell_addresses(slot, Input::CheckInterfaces);
         } else {
-            let process = Process { role: Role::Started, is_own: false, is_up: true };
+            let process = Process { role: Role::Started, is_own: false, is_up: true, sender: None };
             let key = Key::of(&self.upper.story.desired[0].resources[0].name);
             self.upper.machines[usize::from(slot)].agents.running.insert(key, process);
         }

@@ -243,7 +243,8 @@ impl World {
             return false;
         };
         let moved = self.upper.machines[usize::from(slot)].hand_over(&act.key);
-        if let Some(moved) = moved {
+        if let Some(mut moved) = moved {
+            moved.0.sender = Some(slot);
             self.upper.met.migrated += 1;
             self.upper.machines[usize::from(target)].take_over(&act.key, moved);
         }

@@ -297,8 +297,13 @@ fn unstopped(world: &World, desired: &Desired, resource: &Resource) -> Option<Br
             && !held::is_kept(world, &resource.name, *slot)
     })?;
     let is_excused = || {
-        let is_arriving = resource.meta.allow_migrate == Some(true)
-            && !world.upper.machines[usize::from(slot)].starts.contains_key(&key);
+        let machine = &world.upper.machines[usize::from(slot)];
+        // The probe of a restarted daemon records a start, though the migration is still open.
+        let has_lost_sender: bool = machine.agents.running[&key]
+            .sender
+            .is_some_and(|sender| network.heard[usize::from(slot)] >> sender & 1 == 0);
+        let is_arriving: bool = resource.meta.allow_migrate == Some(true)
+            && (!machine.starts.contains_key(&key) || has_lost_sender);
         Exemption::NoFencing.excuses(is_arriving)
             || Exemption::LostStore
                 .excuses(world.upper.machines[usize::from(slot)].record.history.head().is_none())
