@@ -188,9 +188,12 @@ fn begins_change(events: &[EventRecord], previous: usize, next: usize, is_runnin
     let is_of_other_instance: bool = before.details == Event::ResourceStopped
         && (is_disturbance && before.node != record.node || is_nowhere && is_running);
     let has_new_scores = || score_changes(events, previous + 1, next).next().is_some();
+    // An instance can start at once, and be promoted only when a node that was lost earlier has been fenced.
+    let has_awaited_fencing =
+        || is_settled && events[previous..next].iter().any(|between| between.details == Event::Fenced);
     ends_service
         || pause_ms > PAUSE_MS
-        || pause_ms > REPORT_DELAY_MS && (is_of_other_instance || has_new_scores())
+        || pause_ms > REPORT_DELAY_MS && (is_of_other_instance || has_new_scores() || has_awaited_fencing())
 }
 
 fn explain(events: &[EventRecord], episode: &Episode) -> Change {
