@@ -22,6 +22,7 @@ mod restart;
 mod test_requests;
 mod test_session;
 mod watchdog;
+mod watchdog_thread;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -205,7 +206,7 @@ impl Runtime {
             cells: kernel.missed_events(&peers, now_ns),
             standing: files.standing.under(kernel.plane.lease().installed().epoch),
         });
-        let watchdog = WatchdogDevice::new(config);
+        let watchdog = WatchdogDevice::new(config, threads.inbox.wake.clone());
         let store = threads.ring.state().condition().role;
         let startup = Startup {
             keys: keys.held(),
@@ -353,6 +354,9 @@ impl Runtime {
         }
         while let Some(input) = self.writes.poll(&self.files.reserve) {
             self.feed(Input::Membership(input));
+        }
+        while let Some(input) = self.watchdog.take_result(&mut self.events) {
+            self.feed(input);
         }
         self.continue_reload();
         if self.downcheck.is_due(self.carrier.as_ref().is_some_and(Subscription::drain), self.now_ns) {
@@ -505,10 +509,10 @@ impl Runtime {
             Output::AnnounceResources => self.feed_addresses(addresses::Input::AnnounceResources),
             Output::Address(order) => self.feed_addresses(addresses::Input::Order(order)),
             Output::Stage(staged) => self.feed_addresses(addresses::Input::Stage(staged)),
-            Output::Watchdog(action) => return self.watchdog.carry_out(action, &mut self.events),
+            Output::Watchdog(action) => return self.watchdog.carry_out(action),
             Output::Told(told) => {
                 self.link_watch.note(&told, self.kernel.identity.slot);
-                self.events.tell(&told, &self.kernel.links);
+                self.events.tell(&told, &self.kernel.links, self.supervisor.detector());
             }
             Output::Event { event, view, stamp_ns } => {
                 self.events.tell_view(self.events.names.view_event(event, &view), &view, None, stamp_ns);
@@ -600,6 +604,7 @@ impl Runtime {
 
     fn end(&mut self, is_graceful: bool) -> Result<(), Refusal> {
         self.test_session = None;
+        self.watchdog.finish(&mut self.events);
         self.events.journal.flush();
         let socket = self.info.config.cluster().control();
         let _ = std::fs::remove_file(socket);

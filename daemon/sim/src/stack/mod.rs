@@ -20,6 +20,7 @@ mod restarts;
 mod saved_state;
 mod scenes;
 mod scripts;
+mod slow_watchdog;
 mod startup;
 mod statements;
 mod survivors;

@@ -359,7 +359,13 @@ impl World {
                 let (timeout_ns, boot) = (u64::from(timeout_s) * 1000 * MS, machine.boot);
                 machine.watchdog = Some(Armed { timeout_ns, fed_ns, is_open: true });
                 self.after(timeout_ns, Event::Above(Happening::Watchdog { slot, boot }));
-                self.supervise(slot, supervisor::Input::WatchdogArmed(Some(timeout_s)));
+                let session: u32 = self.nodes[usize::from(slot)].session;
+                match self.upper.story.arming_ns {
+                    0 => self.supervise(slot, supervisor::Input::WatchdogArmed(Some(timeout_s))),
+                    wait_ns => {
+                        self.after(wait_ns, Event::Above(Happening::Armed { slot, session, timeout_s }))
+                    }
+                }
             }
             WatchdogAction::Feed => machine.watchdog.iter_mut().for_each(|armed| armed.fed_ns = fed_ns),
             WatchdogAction::Disarm => machine.watchdog = None,

@@ -79,6 +79,12 @@ pub(crate) enum Happening {
     Login(DeviceCall),
     /// A fence device has done something, or has not.
     Switched(DeviceCall),
+    /// A slow watchdog confirms that it is armed.
+    Armed {
+        slot: u8,
+        session: u32,
+        timeout_s: u32,
+    },
     /// The hardware looks whether it was fed.
     Watchdog {
         slot: u8,
@@ -240,12 +246,17 @@ impl World {
                 return;
             }
             Happening::Watchdog { slot, boot } => return self.bites(*slot, *boot),
+            Happening::Armed { slot, session, .. } => (*slot, *session, 0),
             Happening::Looks { slot, session, id }
             | Happening::Checks { slot, session, id }
             | Happening::JobEnds { slot, session, id } => (*slot, *session, *id),
         };
         if self.is_present(slot, session) && self.stands_still(slot) {
             self.parked.push((self.now_ns, Event::Above(event)));
+        } else if self.is_present(slot, session)
+            && let Happening::Armed { timeout_s, .. } = event
+        {
+            self.supervise(slot, ringbeat_core::node::supervisor::Input::WatchdogArmed(Some(timeout_s)));
         } else if self.is_present(slot, session) && matches!(event, Happening::Checks { .. }) {
             self.run_track(slot, id);
         } else if self.is_present(slot, session) && matches!(event, Happening::JobEnds { .. }) {

@@ -137,6 +137,8 @@ pub(crate) struct Story {
     pub(crate) armed: u64,
     /// Nodes whose watchdog cannot be opened while there is trouble.
     pub(crate) busy: u64,
+    /// The time that a BMC takes to confirm that its watchdog is armed.
+    pub(crate) arming_ns: u64,
     /// The time at which a graceful restart is asked for and refused, so that the daemon shuts down.
     pub(crate) refusal_ns: Option<u64>,
     /// Of a thousand times that a thread is to wake up, so many it does late.

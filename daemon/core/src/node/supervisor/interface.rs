@@ -166,7 +166,7 @@ pub enum Output {
     /// Adds these addresses to their interfaces behind the closed gate, because their orders wait only for the lease. Those of
     /// an earlier call that are not held by now are removed.
     Stage(Vec<(IpNet, String)>),
-    /// Operates the watchdog device. Its result, if it has one, is the next input.
+    /// Operates the watchdog device. Actions are carried out in order, and a result can take seconds.
     Watchdog(WatchdogAction),
     /// An event of the detector or the handshake.
     Told(Told),

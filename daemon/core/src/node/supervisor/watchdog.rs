@@ -54,6 +54,8 @@ pub(super) struct Watchdog {
     demand: WatchdogDemand,
     /// The timeout of the open device.
     armed_s: Option<u32>,
+    /// The result of [`WatchdogAction::Arm`] is awaited. The device may be armed already.
+    is_arming: bool,
     /// The timeout with which the previous daemon left it armed.
     inherited_s: Option<u32>,
     /// That is the configured device, and the cluster configuration is not known yet: it is probably still wanted.
@@ -100,7 +102,11 @@ impl Watchdog {
     }
 
     pub(super) const fn starve(&mut self) {
-        self.starves = self.armed_s.is_some();
+        self.starves = self.may_be_armed();
+    }
+
+    const fn may_be_armed(&self) -> bool {
+        self.armed_s.is_some() || self.is_arming && !matches!(self.mutation, Mutation::ArmingForgotten)
     }
 
     fn may_feed(&self, has_lease: bool, now_ns: u64) -> bool {
@@ -111,6 +117,9 @@ impl Watchdog {
     /// Arms, feeds and disarms it.
     pub(super) fn tick(&mut self, now: Conditions, now_ns: u64, out: &mut VecDeque<Output>) {
         self.leased_ns = now.has_lease.then_some(now_ns).or(self.leased_ns);
+        if self.is_arming {
+            return;
+        }
         let is_asked = self.demand.timeout_ms != 0 && !self.config.is_witness;
         let is_pair = self.config.is_pair || self.config.was_pair && now.is_changing_nodes;
         let is_wanted = is_asked && !is_pair;
@@ -169,6 +178,7 @@ impl Watchdog {
             return;
         }
         let timeout_s = inherited_s.unwrap_or_else(|| watchdog_timeout_s(self.demand.timeout_ms));
+        self.is_arming = true;
         out.push_back(Output::Watchdog(WatchdogAction::Arm {
             timeout_s,
             is_inherited: inherited_s.is_some(),
@@ -180,7 +190,7 @@ impl Watchdog {
     }
 
     pub(super) const fn armed(&mut self, timeout_s: Option<u32>, now_ns: u64) {
-        (self.armed_s, self.fed_ns) = (timeout_s, now_ns);
+        (self.armed_s, self.fed_ns, self.is_arming) = (timeout_s, now_ns, false);
         if timeout_s.is_none() {
             self.retry_ns = now_ns + RETRY_NS;
         }
@@ -191,8 +201,8 @@ impl Watchdog {
     }
 
     fn disarm(&mut self, out: &mut VecDeque<Output>) {
-        if self.armed_s.take().is_some() {
-            self.starves = false;
+        if self.may_be_armed() {
+            (self.armed_s, self.starves) = (None, false);
             out.push_back(Output::Watchdog(WatchdogAction::Disarm));
         }
     }
@@ -205,7 +215,7 @@ impl Watchdog {
         now_ns: u64,
         out: &mut VecDeque<Output>,
     ) {
-        if self.armed_s.is_none() {
+        if !self.may_be_armed() {
             return;
         }
         if is_graceful {
