@@ -58,7 +58,7 @@ pub enum CgroupError {
     #[error("/proc/self/cgroup has no cgroup v2 entry")]
     Nowhere,
     /// It may not be written.
-    #[error("{path}: {error}; a systemd unit needs Delegate=yes")]
+    #[error("{path}: {error}; a systemd unit needs the setting Delegate=")]
     Refused {
         /// What could not be made.
         path: PathBuf,
