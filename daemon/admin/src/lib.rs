@@ -17,6 +17,7 @@ pub mod inspection;
 pub mod marks;
 pub mod outlook;
 pub mod overview;
+pub mod ports;
 pub mod readiness;
 pub mod redact;
 pub mod replacement;

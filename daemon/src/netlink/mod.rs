@@ -3,6 +3,8 @@
 //! The kernel answers within the call that asks, so nothing is waited for. An answer that does not come, or comes cut
 //! short, is an error and never an empty answer: what is not known to be gone counts as there.
 
+mod attributes;
+mod ethtool;
 mod subscription;
 
 use std::io;
@@ -19,7 +21,7 @@ use netlink_packet_core::{
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, CacheInfo,
 };
-use netlink_packet_route::link::{LinkAttribute, LinkMessage};
+use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol};
 use netlink_packet_route::rule::RuleMessage;
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
@@ -28,6 +30,8 @@ use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
 use thiserror::Error;
 
+pub(crate) use self::attributes::Attributes;
+pub(crate) use self::ethtool::{Ethtool, Queues};
 pub use self::subscription::{GROUP_LINK, GROUP_TC, GROUPS_ADDRESS, Subscription};
 
 /// The largest datagram that the kernel makes of a dump.
@@ -180,6 +184,32 @@ impl Netlink {
             Ok(())
         })?;
         Ok(found)
+    }
+
+    /// Whether any route leaves by an interface, beside those that the kernel adds by itself.
+    pub(crate) fn has_routes(ifindex: u32) -> Result<bool, NetlinkError> {
+        let (mut netlink, mut is_found) = (Self::open()?, false);
+        if let Some(socket) = &netlink.socket {
+            crate::sys::socket::filter_dumps(socket.as_fd()).map_err(NetlinkError::Gone)?;
+        }
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let mut request = RouteMessage::default();
+            request.header.address_family = family;
+            request.attributes.push(RouteAttribute::Oif(ifindex));
+            netlink.exchange(RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP, |bytes| {
+                is_found |= matches!(read(bytes)?, RouteNetlinkMessage::NewRoute(route) if route.header.protocol != RouteProtocol::Kernel);
+                Ok(())
+            })?;
+        }
+        Ok(is_found)
+    }
+
+    /// Brings an interface up, or takes it down.
+    pub(crate) fn set_up(&mut self, ifindex: u32, is_up: bool) -> Result<(), NetlinkError> {
+        let mut message = LinkMessage::default();
+        (message.header.index, message.header.change_mask) = (ifindex, LinkFlags::Up);
+        message.header.flags = if is_up { LinkFlags::Up } else { LinkFlags::empty() };
+        self.exchange(RouteNetlinkMessage::SetLink(message), NLM_F_ACK, |_| Ok(())).map(drop)
     }
 
     /// Whether the kernel reaches an address without a gateway.

@@ -10,12 +10,20 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_ECHO, NLM_F
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::tc::{TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
 
-use crate::netlink::{Netlink, NetlinkError, read};
+use crate::netlink::{Attributes, Netlink, NetlinkError, read};
 use crate::sys::bpf::Hook;
 
 /// The first priority: a filter in front could pass a packet by the gate.
 const PRIORITY: u32 = 1;
 pub(super) const CLSACT: &str = "clsact";
+const NAME_PREFIX: &str = "ringbeat:";
+/// The netlink header and `struct tcmsg`, and where that has the handle.
+const HEADER_BYTES: usize = 16 + 20;
+const HANDLE_AT: usize = 16 + 8;
+/// Attributes of linux/rtnetlink.h and linux/pkt_cls.h.
+const TCA_OPTIONS: u16 = 2;
+const TCA_BPF_NAME: u16 = 7;
+const TCA_BPF_ID: u16 = 11;
 
 /// The place of one filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,8 +34,17 @@ pub(super) struct TcFilter {
     pub(super) handle: u32,
 }
 
+/// A filter of the first priority, as a dump lists it.
+struct ListedFilter {
+    handle: u32,
+    program_id: Option<u32>,
+    /// Ringbeat's programs pass on each packet that they do not drop or answer, so their order does not matter.
+    is_ours: bool,
+}
+
 impl TcFilter {
-    /// Makes it run `program`, whose id is `id`, unless it does already. A replacement is atomic. `on_qdisc` is called if that adds the qdisc.
+    /// Makes it run `program`, whose id is `id`, before all filters of others. No packet passes unseen meanwhile. `on_qdisc` is
+    /// called if that adds the qdisc.
     pub(super) fn ensure(
         self,
         program: BorrowedFd<'_>,
@@ -36,13 +53,43 @@ impl TcFilter {
         on_qdisc: impl FnOnce(),
     ) -> Result<(), String> {
         let mut netlink = Netlink::open().map_err(|error| error.to_string())?;
-        if self.program_id(&mut netlink) == Some(id) {
-            return Ok(());
+        let listed: Vec<ListedFilter> =
+            self.list(&mut netlink).map_err(|error| format!("cannot list tc filters: {error}"))?;
+        let place: Option<usize> = listed.iter().position(|filter| filter.handle == self.handle);
+        let is_overtaken: bool =
+            place.is_some_and(|place| listed[..place].iter().any(|filter| !filter.is_ours));
+        let stand_in: Self = self.stand_in();
+        if is_overtaken {
+            // Within one priority the newest filter runs first, and its verdict may be final. A replaced one keeps its place.
+            tracing::warn!(
+                name,
+                ifindex = self.ifindex,
+                "another tc filter was added in front of Ringbeat's; moving it behind"
+            );
+            stand_in.delete();
+            stand_in.add(&mut netlink, program, name)?;
+            self.delete();
+            self.add(&mut netlink, program, name)?;
+        } else if place.is_none_or(|place| listed[place].program_id != Some(id)) {
+            self.ensure_qdisc(&mut netlink, on_qdisc)?;
+            self.add(&mut netlink, program, name)?;
         }
-        self.ensure_qdisc(&mut netlink, on_qdisc)?;
+        if is_overtaken || listed.iter().any(|filter| filter.handle == stand_in.handle) {
+            stand_in.delete();
+        }
+        Ok(())
+    }
+
+    /// The filter that does its work while it moves to the front.
+    const fn stand_in(self) -> Self {
+        Self { handle: if self.handle == u32::MAX { 1 } else { self.handle + 1 }, ..self }
+    }
+
+    /// Adds it, or replaces its program atomically.
+    fn add(self, netlink: &mut Netlink, program: BorrowedFd<'_>, name: &str) -> Result<(), String> {
         let options = [
             TcFilterBpfOption::ProgFd(program.as_raw_fd().cast_unsigned()),
-            TcFilterBpfOption::ProgName(format!("ringbeat:{name}")),
+            TcFilterBpfOption::ProgName(format!("{NAME_PREFIX}{name}")),
             TcFilterBpfOption::Flags(TcBpfFlags::DirectAction),
         ];
         let mut message = self.message();
@@ -59,21 +106,36 @@ impl TcFilter {
 
     /// Deletes it, if it is there. The qdisc stays.
     pub(super) fn remove(self) {
+        // A daemon may have died while it moved the filter.
+        self.stand_in().delete();
+        self.delete();
+    }
+
+    fn delete(self) {
         let request = RouteNetlinkMessage::DelTrafficFilter(self.message());
         if let Err(error) = Netlink::open().and_then(|mut it| it.exchange(request, NLM_F_ACK, |_| Ok(()))) {
             tracing::debug!(filter = %self, %error, "cannot delete a tc filter");
         }
     }
 
-    fn program_id(self, netlink: &mut Netlink) -> Option<u32> {
-        let answer = ask(netlink, RouteNetlinkMessage::GetTrafficFilter(self.message())).ok()?;
-        answer.iter().find_map(|attribute| {
-            let TcAttribute::Options(options) = attribute else { return None };
-            options.iter().find_map(|option| match option {
-                TcOption::Bpf(TcFilterBpfOption::ProgId(id)) => Some(*id),
-                _ => None,
-            })
-        })
+    /// The filters of its hook and priority, in the order in which they run.
+    fn list(self, netlink: &mut Netlink) -> Result<Vec<ListedFilter>, NetlinkError> {
+        let (mut request, mut listed): (TcMessage, Vec<ListedFilter>) = (self.message(), Vec::new());
+        (request.header.handle, request.attributes) = (TcHandle::UNSPEC, vec![TcAttribute::Chain(0)]);
+        netlink.exchange(RouteNetlinkMessage::GetTrafficFilter(request), NLM_F_DUMP, |bytes| {
+            let handle: u32 = bytes
+                .get(HANDLE_AT..)
+                .and_then(<[u8]>::first_chunk)
+                .map_or(0, |bytes| u32::from_ne_bytes(*bytes));
+            let options = Attributes(bytes.get(HEADER_BYTES..).unwrap_or_default()).nested(TCA_OPTIONS);
+            // The first message describes the priority itself.
+            if handle != 0 {
+                let is_ours: bool = options.text(TCA_BPF_NAME).starts_with(NAME_PREFIX);
+                listed.push(ListedFilter { handle, program_id: options.number(TCA_BPF_ID), is_ours });
+            }
+            Ok(())
+        })?;
+        Ok(listed)
     }
 
     /// The older `ingress` qdisc has the same place, and would take an egress filter for an ingress one.

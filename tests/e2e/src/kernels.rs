@@ -53,6 +53,8 @@ pub(super) const TESTS: &[Test] = &[
     test!("no_xdp_serves", no_xdp_serves),
     test!("no_gate_is_refused", no_gate_is_refused),
     test!("deleted_filters_return", deleted_filters_return),
+    test!("gate_stays_in_front", gate_stays_in_front),
+    test!("container_ports_keep_their_qdisc", container_ports_keep_their_qdisc),
     test!("restart_signal", |ctx| restart_signal(ctx, "")),
     test!("restart_signal_on_a_lesser_kernel", |ctx| restart_signal(ctx, "tcx,crash_evidence")),
     test!("restart_signal_falls_back", restart_signal_falls_back),
@@ -179,6 +181,52 @@ fn deleted_filters_return(ctx: &mut Ctx) -> Result<()> {
         let left = filters(&other, interface)?;
         ensure!(!left.contains("ringbeat"), "a clean stop leaves filters on {interface}: {left}");
     }
+    lab.down()
+}
+
+/// Within one priority the newest filter runs first, and this one accepts every packet, as Cilium's does.
+fn gate_stays_in_front(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, without(ctx, "tcx"))?;
+    crate::support::floating_ip::whole(&lab)?;
+    let node = lab.node(&crate::support::floating_ip::holder(&lab)?)?;
+    for hook in ["ingress", "egress"] {
+        shell(
+            &node,
+            &format!(
+                "tc filter add dev svc0 {hook} protocol all prio 1 handle 1 bpf bytecode '1,6 0 0 0' da"
+            ),
+        )?;
+        wait("the other filter is the last", || {
+            let listed = crate::support::commands::output(&node, &format!("tc filter show dev svc0 {hook}"))?;
+            Ok(listed
+                .lines()
+                .rfind(|line| line.contains("handle"))
+                .is_some_and(|line| line.contains("bytecode")))
+        })?;
+    }
+    ensure!(crate::support::floating_ip::answers(&lab.client(), ADDRESS)?, "the address is silent");
+    // The address stays on the interface, so only the gate can silence it.
+    for other in lab.nodes() {
+        other.kill()?;
+    }
+    wait_or_broken("the address is silent", || {
+        Ok(!crate::support::floating_ip::answers(&lab.client(), ADDRESS)?)
+    })?;
+    lab.down()
+}
+
+/// A container's bandwidth limit needs the place that `clsact` would take.
+fn container_ports_keep_their_qdisc(ctx: &mut Ctx) -> Result<()> {
+    let lab = serving(ctx, without(ctx, "tcx"))?;
+    let held = answers(&lab)?.context("a node answers")?;
+    for node in lab.nodes() {
+        shell(
+            &node,
+            "ip link add pod up type veth peer name inside && sleep 0.3 && tc qdisc add dev pod ingress",
+        )?;
+    }
+    lab.crash(&held)?;
+    wait("another node answers", || Ok(answers(&lab)?.is_some_and(|node| node != held)))?;
     lab.down()
 }
 
