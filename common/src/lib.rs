@@ -20,6 +20,7 @@ pub mod pacing;
 pub mod siphash;
 pub mod slot;
 pub mod test_session;
+pub mod trace;
 pub mod userspace;
 pub mod view;
 pub mod watch;

@@ -156,6 +156,23 @@ on_both_hooks!(
     gone_stays_gone_and_is_told
 );
 
+/// With jumbo frames, mlx5 puts all of a packet in fragments. Other drivers split it behind the headers, or at any byte.
+#[test]
+fn a_heartbeat_in_fragments_is_handled_alike() {
+    fn split_at<const LINEAR: u32>(plane: &mut KernelPlane, packet: &[u8]) -> Tried {
+        plane.try_in_fragments(packet, LINEAR).expect("run")
+    }
+    let Some((one, mut first)) = plane() else { return };
+    if first.try_in_fragments(&[0; 100], 14).is_err() {
+        return ringbeat_test_support::skipped("this kernel cannot run a program over fragments");
+    }
+    drop((first, one));
+    for hook in [split_at::<14> as Hook, split_at::<42>, split_at::<101>] {
+        a_probe_is_answered_in_place(hook);
+        bad_frames_are_dropped_and_counted_by_reason(hook);
+    }
+}
+
 fn a_probe_is_answered_in_place(run: Hook) {
     let Some((_one, mut plane)) = plane() else { return };
     plane.say(0b11, flags::HANDOVER);

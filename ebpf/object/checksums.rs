@@ -16,7 +16,7 @@ pub(crate) const RECORD: &str = "ebpf/object/SHA256SUMS";
 pub(crate) const SOURCES: [&str; 5] =
     ["common/Cargo.toml", "common/src", "ebpf/Cargo.toml", "ebpf/src", "rust-toolchain.toml"];
 /// The names of the crates that are linked into the programs start with one of these.
-const CRATES: [&str; 2] = ["aya-ebpf", "ringbeat-common"];
+const CRATES: [&str; 4] = ["aya-ebpf", "aya-log-common", "aya-log-ebpf", "ringbeat-common"];
 
 /// The record of the tree as it is.
 pub(crate) fn current(root: &Path) -> io::Result<String> {

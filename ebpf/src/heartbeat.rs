@@ -27,7 +27,7 @@ use crate::{Outcome, atomic, clock, maps};
 
 /// Offsets in the IPv4 and the IPv6 header.
 pub(crate) const SOURCE: [usize; 2] = [12, 8];
-const DESTINATION: [usize; 2] = [16, 24];
+pub(crate) const DESTINATION: [usize; 2] = [16, 24];
 
 /// Takes a packet from the wire.
 #[inline(always)]

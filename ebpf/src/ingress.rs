@@ -6,10 +6,11 @@ use aya_ebpf::helpers::generated::{bpf_l4_csum_replace, bpf_skb_load_bytes, bpf_
 use aya_ebpf::programs::{TcContext, XdpContext};
 use ringbeat_common::frame::{FRAME_BYTES, Frame, MAGIC};
 
-use crate::packet::{self, Place};
+use crate::fragments::Fragments;
+use crate::packet::{self, Bytes, Linear, Place};
 
 /// The longest packet that can be a heartbeat, with padding.
-const PACKET_BYTES_MAX: u32 = FRAME_BYTES as u32 + 96;
+pub(crate) const PACKET_BYTES_MAX: u32 = FRAME_BYTES as u32 + 96;
 /// Where the frame begins over IPv4 and over IPv6. The stack has removed any VLAN tag.
 const FRAME_AT: [usize; 2] = [14 + 20 + 8, 14 + 40 + 8];
 /// BPF_F_MARK_MANGLED_0: a UDP checksum of 0 means none.
@@ -20,6 +21,9 @@ pub(crate) trait Ingress {
     fn ifindex(&self) -> u32;
 
     fn locate(&self) -> Option<Place>;
+
+    /// Access with few instructions, for code that rarely runs.
+    fn bytes(&self) -> impl Bytes;
 
     fn read<T: Copy>(&self, offset: usize) -> Option<T>;
 
@@ -42,19 +46,32 @@ impl Ingress for XdpContext {
 
     #[inline(always)]
     fn locate(&self) -> Option<Place> {
-        packet::locate(self.data(), self.data_end())
+        if let Some(place) = packet::locate(Linear(self.data(), self.data_end())) {
+            return Some(place);
+        }
+        packet::locate(Fragments::of_short_packet(self)?)
+    }
+
+    #[inline(always)]
+    fn bytes(&self) -> impl Bytes {
+        #[cfg(feature = "no-frags")]
+        return Linear(self.data(), self.data_end());
+        #[cfg(not(feature = "no-frags"))]
+        Fragments(self)
     }
 
     #[inline(always)]
     fn read<T: Copy>(&self, offset: usize) -> Option<T> {
+        let Some(place) = at::<T>(self, offset) else { return Fragments::of(self)?.read(offset) };
         // SAFETY: inside the packet.
-        Some(unsafe { at::<T>(self, offset)?.read_unaligned() })
+        Some(unsafe { place.read_unaligned() })
     }
 
     #[inline(always)]
     fn write<T: Copy>(&self, offset: usize, value: T) -> Option<()> {
+        let Some(place) = at::<T>(self, offset) else { return Fragments::of(self)?.write(offset, value) };
         // SAFETY: inside the packet.
-        unsafe { at::<T>(self, offset)?.write_unaligned(value) };
+        unsafe { place.write_unaligned(value) };
         Some(())
     }
 
@@ -129,13 +146,18 @@ impl Ingress for TcContext {
             return None;
         }
         // Drivers may leave the payload in pages. Only a heartbeat is pulled out of them.
-        let has_magic = |offset: usize| self.read::<u32>(offset) == Some(MAGIC.to_le());
+        let has_magic = |offset: usize| Ingress::read::<u32>(self, offset) == Some(MAGIC.to_le());
         if self.data() + length as usize > self.data_end()
             && (has_magic(FRAME_AT[0]) || has_magic(FRAME_AT[1]))
         {
             self.pull_data(length).ok()?;
         }
-        packet::locate(self.data(), self.data_end())
+        packet::locate(Linear(self.data(), self.data_end()))
+    }
+
+    #[inline(always)]
+    fn bytes(&self) -> impl Bytes {
+        self
     }
 
     #[inline(always)]
@@ -167,6 +189,18 @@ impl Ingress for TcContext {
         // SAFETY: the helper checks the offset. It leaves an offloaded checksum alone.
         (unsafe { bpf_l4_csum_replace(self.skb.skb, offset as u32, 0, difference, IS_UDP) } == 0)
             .then_some(())
+    }
+}
+
+impl Bytes for &TcContext {
+    #[inline(always)]
+    fn reaches(self, length: usize) -> bool {
+        length <= self.len() as usize
+    }
+
+    #[inline(always)]
+    fn read<T: Copy>(self, offset: usize) -> Option<T> {
+        self.load(offset).ok()
     }
 }
 

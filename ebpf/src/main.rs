@@ -13,6 +13,7 @@ mod atomic;
 mod clock;
 mod egress;
 mod expiry;
+mod fragments;
 mod gate;
 mod heartbeat;
 mod ingress;
@@ -22,6 +23,7 @@ mod ordered;
 mod packet;
 mod service_queue;
 mod test_session;
+mod trace;
 mod virtual_mac;
 
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action};
@@ -30,6 +32,9 @@ use aya_ebpf::macros::{cgroup_skb, classifier, raw_tracepoint, xdp};
 use aya_ebpf::programs::{RawTracePointContext, SkBuffContext, TcContext, XdpContext};
 use ringbeat_common::drops::Drop;
 use ringbeat_common::limits::QUEUE_PRIORITY;
+use ringbeat_common::trace::Verdict;
+
+use crate::trace::FrameResult;
 
 /// Passes a packet on to the next tcx program or tc filter, or to the wire.
 const TCX_NEXT: i32 = -1;
@@ -46,53 +51,62 @@ pub enum Outcome {
     Dropped(Drop, u32),
 }
 
-/// The receiving end of a link. Drivers take it at a jumbo MTU only with `frags`; a heartbeat is never in fragments.
+/// The receiving end of a link. Drivers take it at a jumbo MTU only with `frags`, and mlx5 then puts every packet in fragments.
 #[cfg(not(feature = "no-atomics"))]
 #[cfg_attr(feature = "no-frags", xdp)]
 #[cfg_attr(not(feature = "no-frags"), xdp(frags))]
+#[inline(always)]
 pub(crate) fn heartbeat(ctx: XdpContext) -> u32 {
-    match heartbeat::receive(&ctx) {
-        Outcome::Pass => xdp_action::XDP_PASS,
-        Outcome::Answered => xdp_action::XDP_TX,
-        Outcome::Taken => xdp_action::XDP_DROP,
+    let (action, result): (u32, FrameResult) = match heartbeat::receive(&ctx) {
+        Outcome::Pass => (xdp_action::XDP_PASS, Verdict::Passed.into()),
+        Outcome::Answered => (xdp_action::XDP_TX, Verdict::Answered.into()),
+        Outcome::Taken => (xdp_action::XDP_DROP, Verdict::Accepted.into()),
         Outcome::Dropped(reason, link) => {
             maps::count_drop(link, reason);
-            xdp_action::XDP_DROP
+            (xdp_action::XDP_DROP, FrameResult::refused(Verdict::Dropped, reason, link))
         }
-    }
+    };
+    trace::frame::<0>(&ctx, result);
+    action
 }
 
 /// The same at tc ingress, for a NIC with other traffic. The daemon also runs it over frames from a socket.
 #[cfg(not(feature = "no-atomics"))]
 #[classifier]
+#[inline(always)]
 pub(crate) fn heartbeat_tc(ctx: TcContext) -> i32 {
-    match heartbeat::receive(&ctx) {
-        Outcome::Pass => TCX_NEXT,
+    let (action, result): (i32, FrameResult) = match heartbeat::receive(&ctx) {
+        Outcome::Pass => (TCX_NEXT, Verdict::Passed.into()),
         // SAFETY: the kernel keeps the context for the program's run.
         Outcome::Answered => unsafe {
             (*ctx.skb.skb).priority = QUEUE_PRIORITY;
-            bpf_redirect((*ctx.skb.skb).ifindex, 0) as i32
+            (bpf_redirect((*ctx.skb.skb).ifindex, 0) as i32, Verdict::Answered.into())
         },
-        Outcome::Taken => TC_ACT_SHOT,
+        Outcome::Taken => (TC_ACT_SHOT, Verdict::Accepted.into()),
         Outcome::Dropped(reason, link) => {
             maps::count_drop(link, reason);
-            TC_ACT_SHOT
+            (TC_ACT_SHOT, FrameResult::refused(Verdict::Dropped, reason, link))
         }
-    }
+    };
+    trace::frame::<1>(&ctx, result);
+    action
 }
 
 /// The sending end of a link: completes probes.
 #[cfg(not(feature = "no-atomics"))]
 #[classifier]
+#[inline(always)]
 pub(crate) fn egress(ctx: TcContext) -> i32 {
-    match egress::send(&ctx) {
-        Outcome::Pass | Outcome::Answered => TCX_NEXT,
-        Outcome::Taken => TC_ACT_SHOT,
+    let (action, result): (i32, FrameResult) = match egress::send(&ctx) {
+        Outcome::Pass | Outcome::Answered => (TCX_NEXT, Verdict::Sent.into()),
+        Outcome::Taken => (TC_ACT_SHOT, Verdict::Unsent.into()),
         Outcome::Dropped(reason, link) => {
             maps::count_drop(link, reason);
-            TC_ACT_SHOT
+            (TC_ACT_SHOT, FrameResult::refused(Verdict::Unsent, reason, link))
         }
-    }
+    };
+    trace::frame::<2>(&ctx, result);
+    action
 }
 
 /// The gate of leased addresses, towards the wire.

@@ -34,34 +34,53 @@ pub(crate) struct Place {
     pub link: u8,
 }
 
-/// A value of the packet, unaligned, if the packet reaches so far.
-#[inline(always)]
-fn read<T: Copy>(data: usize, end: usize, offset: usize) -> Option<T> {
-    if data + offset + mem::size_of::<T>() > end {
-        return None;
+/// The bytes of a packet.
+pub(crate) trait Bytes: Copy {
+    /// Whether there are so many.
+    fn reaches(self, length: usize) -> bool;
+
+    /// A value, unaligned, if the packet reaches so far.
+    fn read<T: Copy>(self, offset: usize) -> Option<T>;
+}
+
+/// The first buffer of a packet, by its start and its end.
+#[derive(Clone, Copy)]
+pub(crate) struct Linear(pub usize, pub usize);
+
+impl Bytes for Linear {
+    #[inline(always)]
+    fn reaches(self, length: usize) -> bool {
+        self.0 + length <= self.1
     }
-    // SAFETY: inside the packet, as just checked; the verifier checks it again.
-    Some(unsafe { ((data + offset) as *const T).read_unaligned() })
+
+    #[inline(always)]
+    fn read<T: Copy>(self, offset: usize) -> Option<T> {
+        if self.0 + offset + mem::size_of::<T>() > self.1 {
+            return None;
+        }
+        // SAFETY: inside the packet, as just checked; the verifier checks it again.
+        Some(unsafe { ((self.0 + offset) as *const T).read_unaligned() })
+    }
 }
 
 /// A big-endian number of two bytes.
 #[inline(always)]
-fn be16(data: usize, end: usize, offset: usize) -> Option<u16> {
-    read::<u16>(data, end, offset).map(u16::from_be)
+fn be16(bytes: impl Bytes, offset: usize) -> Option<u16> {
+    bytes.read::<u16>(offset).map(u16::from_be)
 }
 
 /// Finds the frame; `None` for every other packet, whatever is odd about it.
 #[inline(always)]
-pub(crate) fn locate(data: usize, end: usize) -> Option<Place> {
-    let ethertype = be16(data, end, 12)?;
+pub(crate) fn locate(bytes: impl Bytes) -> Option<Place> {
+    let ethertype = be16(bytes, 12)?;
     match ethertype {
-        ETHERTYPE_IPV4 => ipv4(data, end, ETHERNET_BYTES),
-        ETHERTYPE_IPV6 => ipv6(data, end, ETHERNET_BYTES),
+        ETHERTYPE_IPV4 => ipv4(bytes, ETHERNET_BYTES),
+        ETHERTYPE_IPV6 => ipv6(bytes, ETHERNET_BYTES),
         // A link on a VLAN sees its frames without their tag.
-        ETHERTYPE_VLAN | ETHERTYPE_QINQ if be16(data, end, ETHERNET_BYTES)? & VLAN_ID == 0 => {
-            match be16(data, end, ETHERNET_BYTES + 2)? {
-                ETHERTYPE_IPV4 => ipv4(data, end, ETHERNET_BYTES + VLAN_BYTES),
-                ETHERTYPE_IPV6 => ipv6(data, end, ETHERNET_BYTES + VLAN_BYTES),
+        ETHERTYPE_VLAN | ETHERTYPE_QINQ if be16(bytes, ETHERNET_BYTES)? & VLAN_ID == 0 => {
+            match be16(bytes, ETHERNET_BYTES + 2)? {
+                ETHERTYPE_IPV4 => ipv4(bytes, ETHERNET_BYTES + VLAN_BYTES),
+                ETHERTYPE_IPV6 => ipv6(bytes, ETHERNET_BYTES + VLAN_BYTES),
                 _ => None,
             }
         }
@@ -70,39 +89,39 @@ pub(crate) fn locate(data: usize, end: usize) -> Option<Place> {
 }
 
 #[inline(always)]
-fn ipv4(data: usize, end: usize, ip: usize) -> Option<Place> {
+fn ipv4(bytes: impl Bytes, ip: usize) -> Option<Place> {
     // One check for all that is read below.
-    if data + ip + IPV4_BYTES + UDP_BYTES + FRAME_BYTES > end {
+    if !bytes.reaches(ip + IPV4_BYTES + UDP_BYTES + FRAME_BYTES) {
         return None;
     }
-    let plain = read::<u8>(data, end, ip)? == 0x45
-        && read::<u8>(data, end, ip + 9)? == PROTOCOL_UDP
-        && be16(data, end, ip + 2)? as usize == IPV4_BYTES + UDP_BYTES + FRAME_BYTES
-        && be16(data, end, ip + 6)? & IPV4_FRAGMENT == 0;
-    if plain { udp(data, end, ip, ip + IPV4_BYTES, false) } else { None }
+    let plain = bytes.read::<u8>(ip)? == 0x45
+        && bytes.read::<u8>(ip + 9)? == PROTOCOL_UDP
+        && be16(bytes, ip + 2)? as usize == IPV4_BYTES + UDP_BYTES + FRAME_BYTES
+        && be16(bytes, ip + 6)? & IPV4_FRAGMENT == 0;
+    if plain { udp(bytes, ip, ip + IPV4_BYTES, false) } else { None }
 }
 
 #[inline(always)]
-fn ipv6(data: usize, end: usize, ip: usize) -> Option<Place> {
-    if data + ip + IPV6_BYTES + UDP_BYTES + FRAME_BYTES > end {
+fn ipv6(bytes: impl Bytes, ip: usize) -> Option<Place> {
+    if !bytes.reaches(ip + IPV6_BYTES + UDP_BYTES + FRAME_BYTES) {
         return None;
     }
-    let plain = read::<u8>(data, end, ip)? >> 4 == 6
-        && read::<u8>(data, end, ip + 6)? == PROTOCOL_UDP
-        && be16(data, end, ip + 4)? as usize == UDP_BYTES + FRAME_BYTES;
-    if plain { udp(data, end, ip, ip + IPV6_BYTES, true) } else { None }
+    let plain = bytes.read::<u8>(ip)? >> 4 == 6
+        && bytes.read::<u8>(ip + 6)? == PROTOCOL_UDP
+        && be16(bytes, ip + 4)? as usize == UDP_BYTES + FRAME_BYTES;
+    if plain { udp(bytes, ip, ip + IPV6_BYTES, true) } else { None }
 }
 
 #[inline(always)]
-fn udp(data: usize, end: usize, ip: usize, udp: usize, ipv6: bool) -> Option<Place> {
-    let port = be16(data, end, udp + 2)?;
-    if be16(data, end, udp + 4)? as usize != UDP_BYTES + FRAME_BYTES {
+fn udp(bytes: impl Bytes, ip: usize, udp: usize, ipv6: bool) -> Option<Place> {
+    let port = be16(bytes, udp + 2)?;
+    if be16(bytes, udp + 4)? as usize != UDP_BYTES + FRAME_BYTES {
         return None;
     }
-    if u32::from_le(read::<u32>(data, end, udp + UDP_BYTES)?) != MAGIC {
+    if u32::from_le(bytes.read::<u32>(udp + UDP_BYTES)?) != MAGIC {
         return None;
     }
     // Byte 2 of word 3.
-    let link = read::<u8>(data, end, udp + UDP_BYTES + 26)?;
+    let link = bytes.read::<u8>(udp + UDP_BYTES + 26)?;
     Some(Place { ip, udp, ipv6, port, link })
 }

@@ -121,6 +121,12 @@ pub(crate) enum Verb {
         /// Show only this link.
         id: Option<u8>,
     },
+    /// Print each heartbeat that the kernel handles, and its verdict.
+    ///
+    /// XDP takes heartbeats before tcpdump sees them. This follows the kernel programs until Ctrl-C. It needs root, and shows no key or signature.
+    ///
+    /// Example: ringbeat trace --link 1 --verdict dropped
+    Trace(crate::trace::TraceOptions),
     /// Show the state of each peer, and the nodes that it hears.
     Peers,
     /// List events, oldest first.

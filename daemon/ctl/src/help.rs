@@ -12,7 +12,10 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ),
     (
         "Diagnostic",
-        &["status", "top", "quorum", "link", "peers", "explain", "simulate", "bench", "tune", "report"],
+        &[
+            "status", "top", "quorum", "link", "trace", "peers", "explain", "simulate", "bench", "tune",
+            "report",
+        ],
     ),
     ("Specialist", &["key", "keygen", "metrics", "stats", "handover", "cpg", "completions"]),
 ];

@@ -4,7 +4,7 @@
 //! `arguments` (what is wanted) → `verbs` (ask for it) → `render` (one module for each answer, pure) → `output`. What
 //! goes wrong is a `failure`, and each failure has one `exit` code.
 //!
-//! Deliberately not here: any decision, any access to kernel or network, and any state. Only `setup` reaches other
+//! Deliberately not here: any decision, and any state. Only `trace` reaches into the kernel, and only `setup` reaches other
 //! machines, through the user's ssh.
 
 #![forbid(unsafe_code)]
@@ -58,6 +58,7 @@ mod stale;
 mod stonith;
 mod table;
 mod top;
+mod trace;
 mod trial;
 mod verbs;
 

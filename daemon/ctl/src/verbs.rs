@@ -37,6 +37,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Mon(options) => crate::mon::run(&cluster, options),
         Verb::Reload { check } => crate::reload::run(&cluster, arguments.socket.is_some(), *check),
         Verb::Top => crate::top::run(&cluster),
+        Verb::Trace(options) => crate::trace::run(&cluster, options),
         Verb::Quorum { verb } => quorum(arguments, output, verb.as_ref()),
         Verb::Resource { verb } => resource::run(cluster, verb.as_ref()),
         Verb::Node { verb } => node::run(cluster, verb.as_ref()),
@@ -129,7 +130,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         }
         Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
         Verb::Property { .. } | Verb::Stonith { .. } | Verb::Agent { .. } => Ok(()),
-        Verb::Import(_) | Verb::Reload { .. } => Ok(()),
+        Verb::Import(_) | Verb::Reload { .. } | Verb::Trace(_) => Ok(()),
         Verb::Metrics => {
             let mut client = cluster.client()?;
             output.raw(

@@ -259,6 +259,11 @@ impl KernelPlane {
         self.gates.loaded.try_out(packet, repeat)
     }
 
+    /// See [`Loaded::try_in_fragments`].
+    pub fn try_in_fragments(&mut self, packet: &[u8], linear: u32) -> Result<Tried, LoadError> {
+        self.gates.loaded.try_in_fragments(packet, linear)
+    }
+
     /// See [`Loaded::try_classifier`].
     pub fn try_classifier(
         &mut self,

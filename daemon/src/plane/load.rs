@@ -88,7 +88,7 @@ pub enum LoadError {
 /// The verifier's log begins with this. The whole of it is for the debug level.
 const VERIFIER_LOG: &str = "Verifier output";
 /// How the lines of statistics at its end begin.
-const VERIFIER_STATISTICS: [&str; 3] = ["processed ", "verification time", "stack depth"];
+const VERIFIER_STATISTICS: [&str; 4] = ["processed ", "verification time", "stack depth", "subprog "];
 
 /// The programs of this build that suit this kernel.
 pub fn object() -> Result<&'static [u8], LoadError> {
@@ -240,7 +240,17 @@ impl Loaded {
     /// benches.
     pub fn try_out(&mut self, packet: &[u8], repeat: u32) -> Result<Tried, LoadError> {
         let name = "heartbeat";
-        try_program(self.xdp(name)?, packet, repeat).map_err(|source| LoadError::Program { name, source })
+        try_program(self.xdp(name)?, packet, repeat, None)
+            .map_err(|source| LoadError::Program { name, source })
+    }
+
+    /// The same once, with `linear` bytes in the first buffer and the rest in a fragment. Needs Linux 6.18.
+    pub fn try_in_fragments(&mut self, packet: &[u8], linear: u32) -> Result<Tried, LoadError> {
+        let name: &str = "heartbeat";
+        // `struct xdp_md`, whose second field is `data_end`.
+        let context: Vec<u8> = [0, linear, 0, 0, 0, 0].map(u32::to_ne_bytes).concat();
+        try_program(self.xdp(name)?, packet, 1, Some(&context))
+            .map_err(|source| LoadError::Program { name, source })
     }
 
     /// The same with `egress` or one of the gates, over a packet on the loopback interface.
@@ -250,7 +260,7 @@ impl Loaded {
         packet: &[u8],
         repeat: u32,
     ) -> Result<Tried, LoadError> {
-        try_program(self.classifier(name)?, packet, repeat)
+        try_program(self.classifier(name)?, packet, repeat, None)
             .map_err(|source| LoadError::Program { name, source })
     }
 
@@ -367,13 +377,23 @@ impl Loaded {
 }
 
 /// Runs a program over a packet.
-fn try_program<P>(program: &P, packet: &[u8], repeat: u32) -> Result<Tried, ProgramError>
+fn try_program<P>(
+    program: &P,
+    packet: &[u8],
+    repeat: u32,
+    ctx_in: Option<&[u8]>,
+) -> Result<Tried, ProgramError>
 where
     P: for<'a> TestRun<Opts<'a> = TestRunOptions<'a>, Result = TestRunResult>,
 {
     let mut after = vec![0; packet.len() + 64];
-    let options =
-        TestRunOptions { data_in: Some(packet), data_out: Some(&mut after), repeat, ..TestRunOptions::new() };
+    let options = TestRunOptions {
+        data_in: Some(packet),
+        data_out: Some(&mut after),
+        ctx_in,
+        repeat,
+        ..TestRunOptions::new()
+    };
     let ran = program.test_run(options)?;
     after.truncate(ran.data_size_out as usize);
     Ok(Tried { verdict: ran.return_value, took_ns: ran.duration.as_nanos() as u64, after })

@@ -24,6 +24,7 @@ use ringbeat_common::maps::{
 };
 use ringbeat_common::slot::Slot;
 use ringbeat_common::test_session::{TEST_ROWS, TestRow};
+use ringbeat_common::trace::{LOG_RING_BYTES, TRACE_WORDS};
 use rustix::fs::{FlockOperation, flock, statfs};
 use rustix::io::Errno;
 use rustix::process::geteuid;
@@ -46,7 +47,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 26] = [
+const LAYOUT: [(&str, usize, usize); 28] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -73,6 +74,8 @@ const LAYOUT: [(&str, usize, usize); 26] = [
     ("STOPPED_CGROUPS", 1, STOPPED_CGROUPS_MAX),
     ("EVENTS", 0, EVENT_RING_BYTES),
     ("ALARM", 16, 1),
+    ("TRACE", size_of::<u64>(), TRACE_WORDS),
+    ("AYA_LOGS", 0, LOG_RING_BYTES),
 ];
 
 /// Why pins cannot be used.

@@ -31,7 +31,7 @@ const XDP_PASS: u32 = 2;
 const XDP_TX: u32 = 3;
 const TCX_NEXT: u32 = u32::MAX;
 /// The longest lease that a view can name: the gate is open while the bench runs.
-const LEASE_US: u32 = 0xff_ffff;
+pub(super) const LEASE_US: u32 = 0xff_ffff;
 const LEASED: [u8; 4] = [10, 78, 0, 100];
 const UNLEASED: [u8; 4] = [10, 78, 0, 1];
 const CLIENT: [u8; 4] = [10, 78, 0, 250];
@@ -125,11 +125,7 @@ pub(super) fn run(args: &BenchArgs, seconds: u64) -> Result<Cost> {
 
 /// The programs' costs.
 fn packets() -> Result<Packets> {
-    let mut plane = plane()?;
-    plane.open(OWN)?;
-    for peer in 1..NODES_MAX as u8 {
-        plane.accept(peer, PEER)?;
-    }
+    let mut plane = plane(ringbeat_ebpf_object::KERNEL.context("this build has no kernel programs")?)?;
     let sequence = Cell::new(0);
     // Of the view's other members in turn; without a view, of the first.
     let lone = |plane: &mut KernelPlane, kind: Kind, view: View, wanted: u32| -> Result<Quantiles> {
@@ -206,7 +202,7 @@ fn averages(wanted: u32, mut run: impl FnMut() -> Result<Tried>) -> Result<Quant
 
 /// Installs a view whose members have one vote each and need more than half of them, and opens the gate for as long as
 /// the bench may take.
-fn serve(plane: &mut KernelPlane, view: View) -> Result<()> {
+pub(super) fn serve(plane: &mut KernelPlane, view: View) -> Result<()> {
     plane.gates.lease_addresses(&[IpAddr::V4(LEASED.into())])?;
     let mut ones = [0; NODES_MAX];
     ones[..view.members.count_ones() as usize].fill(1);
@@ -234,8 +230,8 @@ fn scans(plane: &KernelPlane) -> Result<Quantiles> {
     Ok(Quantiles::of(samples))
 }
 
-fn plane() -> Result<KernelPlane> {
-    let object = ringbeat_ebpf_object::KERNEL.context("this build has no kernel programs")?;
+/// An open plane that accepts frames from all peers.
+pub(super) fn plane(object: &[u8]) -> Result<KernelPlane> {
     let identity = Identity { slot: 0, config_version: 1, keys: FrameKeys::one(77, KEY) };
     let links: Vec<PlaneLink> = (0..LINKS_MAX as u8)
         .map(|id| PlaneLink {
@@ -245,10 +241,15 @@ fn plane() -> Result<KernelPlane> {
             deadline_ns: 4_000_000_000,
         })
         .collect();
-    Ok(KernelPlane::start(object, identity, &links[..1], None)?)
+    let mut plane: KernelPlane = KernelPlane::start(object, identity, &links[..1], None)?;
+    plane.open(OWN)?;
+    for peer in 1..NODES_MAX as u8 {
+        plane.accept(peer, PEER)?;
+    }
+    Ok(plane)
 }
 
-fn frame(kind: Kind, sender: u8, sequence: u64, view: View) -> Frame {
+pub(super) fn frame(kind: Kind, sender: u8, sequence: u64, view: View) -> Frame {
     let mut frame = Frame::new(kind);
     frame.set_cluster_id(77);
     frame.set_sender(sender);
@@ -265,7 +266,7 @@ fn frame(kind: Kind, sender: u8, sequence: u64, view: View) -> Frame {
     frame
 }
 
-fn packet(frame: &Frame) -> Vec<u8> {
+pub(super) fn packet(frame: &Frame) -> Vec<u8> {
     let udp = (8 + FRAME_BYTES) as u16;
     let mut bytes = vec![2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2, 0x08, 0x00, 0x45, 0];
     bytes.extend((20 + udp).to_be_bytes());
@@ -287,7 +288,7 @@ fn between(from: [u8; 4], to: [u8; 4]) -> Vec<u8> {
 }
 
 /// A TCP segment's beginnings.
-fn foreign() -> Vec<u8> {
+pub(super) fn foreign() -> Vec<u8> {
     let mut bytes = packet(&Frame::default());
     bytes[23] = 6;
     bytes

@@ -11,6 +11,7 @@ mod datapath;
 pub mod detect;
 pub mod failover;
 mod floor;
+mod frame_cost;
 mod gate;
 mod libcpg;
 mod log_tail;
@@ -219,6 +220,11 @@ enum Bench {
     },
     /// What Ringbeat costs unrelated traffic on a shared NIC
     Bystander,
+    /// Nanoseconds for each frame, against the BPF programs of another build
+    FrameCost {
+        /// That build's ringbeat-kernel.o
+        object: std::path::PathBuf,
+    },
     /// Nanoseconds for each packet, CPU and memory at rest
     Datapath {
         /// For how long the machine is watched at rest, for each profile
@@ -270,6 +276,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             print(args, &scale::sizes(args, (nodes, *links), *interval, *seconds, *runs)?)
         }
         Bench::Bystander => print(args, &bystander::run(args)?),
+        Bench::FrameCost { object } => print(args, &frame_cost::run(object)?),
         Bench::Gate { runs } => print(args, &gate::run(args, *runs)?),
         Bench::Bulk(options) => print(args, &bulk::run(args, options)?),
         Bench::Datapath { seconds } => print(args, &datapath::run(args, *seconds)?),
