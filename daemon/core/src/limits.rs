@@ -29,6 +29,8 @@ pub const FLAPS_KEPT: usize = 10;
 pub const HELLO_INTERVAL_NS: u64 = 200_000_000;
 /// Before the second and the third Hello, in ns: at 0, 20 and 60 ms.
 pub const HELLO_BURST_NS: [u64; 2] = [20_000_000, 40_000_000];
+/// A joining node displaces a member only after this time, in ns. It covers four attempts at their handshake.
+pub const NEWCOMER_WAIT_NS: u64 = 300_000_000;
 /// Between two Hellos to the own slot, in ns.
 pub const ANNOUNCE_INTERVAL_NS: u64 = 1_000_000_000;
 /// Before the second and the third Hello to the own slot, in ns: at 0, 50 and 150 ms.

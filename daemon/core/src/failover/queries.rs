@@ -213,6 +213,7 @@ impl<'a> Member<'a> {
         self.executor
             .records()
             .iter()
+            .filter(|(_, record)| record.role.is_active())
             .any(|(key, record)| self.is_started(key) && lone(key).is_some_and(|it| record.reaches(it)))
     }
 

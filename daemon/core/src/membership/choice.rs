@@ -36,22 +36,48 @@ type Rank = ((bool, bool), u32, u32, u32, u64);
 impl Known<'_> {
     /// The group of the node in `own`; that node alone if there is no row of it.
     pub fn group_of(&self, own: u8) -> u64 {
+        self.best_group_with(1 << own) | 1 << own
+    }
+
+    fn first_group(&self) -> u64 {
+        self.best_group_with(u64::MAX)
+    }
+
+    /// The best group that has one of these nodes; 0 if none has a row.
+    fn best_group_with(&self, wanted: u64) -> u64 {
         let edges = self.edges();
         let latest = self.latest();
-        let holders = self.present().filter(|row| row.holds != 0);
+        // A node that returns from a stall still says that it runs resources, though the others have gone on without it.
+        let is_outdated = |row: &Row| row.holds == Row::RUNS_RESOURCES && !latest.has(row.slot);
+        let holders = self.present().filter(|row| row.holds != 0 && !is_outdated(row));
         let holders = holders.fold(0, |set, row| set | 1 << row.slot);
         let survivors = self.present().filter(|row| row.is_survivor());
         let survivors = survivors.fold(0, |set, row| set | 1 << row.slot);
         let mut present = self.rows.iter().flatten().fold(0u64, |set, row| set | 1 << row.slot);
-        while present >> own & 1 != 0 {
+        while present & wanted != 0 {
             let rank = |group: u64| self.rank(group, survivors, holders, latest.members);
             let group = best(&edges, present, rank);
-            if group >> own & 1 != 0 || group == 0 {
-                return group | 1 << own;
+            if group & wanted != 0 || group == 0 {
+                return group;
             }
             present &= !group;
         }
-        1 << own
+        0
+    }
+
+    /// The nodes outside the latest view, if they would push a member out of a quorum that works without them. Otherwise 0.
+    /// `choice` is the result of [`Self::group_of`].
+    pub fn displacing_newcomers(&self, choice: u64) -> u64 {
+        let members: u64 = self.latest().members;
+        let newcomers: u64 = self.present().fold(0, |set, row| set | 1 << row.slot) & !members;
+        if newcomers == 0 || members & !choice == 0 || self.present().any(Row::is_survivor) {
+            return 0;
+        }
+        let (with, without): (u64, u64) =
+            (self.first_group(), Self { over: self.over | newcomers, ..*self }.first_group());
+        let works: bool =
+            without & !members == 0 && self.rule.prefers(self.voters, without, self.voters.of(without));
+        if works && without & !with != 0 { newcomers } else { 0 }
     }
 
     /// The view that groups are held against: the highest quorate one that any row names. A node that stands alone has
@@ -247,6 +273,16 @@ mod tests {
             row.holds = 1;
         }
         assert_eq!(group(&rows, 1), 0b011, "the holder stays");
+    }
+
+    #[test]
+    fn resources_count_only_on_a_member_of_the_latest_view() {
+        for (members, wanted) in [(0b111, 0b110), (0b011, 0b011)] {
+            let mut rows = rows(&[0b011, 0b111, 0b110]);
+            rows[1].as_mut().unwrap().installed = View::new(4, 0, members, 5, 1);
+            rows[2].as_mut().unwrap().holds = Row::RUNS_RESOURCES;
+            assert_eq!(group(&rows, 1), wanted);
+        }
     }
 
     #[test]

@@ -8,15 +8,18 @@ use ringbeat_common::view::View;
 use super::choice::{Known, bits};
 use super::row::Row;
 use super::{Announcement, Membership, NOBODY, Output, Owners};
-use crate::limits::CEILING_AHEAD;
+use crate::limits::{CEILING_AHEAD, NEWCOMER_WAIT_NS};
 use crate::mutation::Mutation;
 use crate::quorum;
 
 impl Membership {
     /// Everything that follows from what is known now.
     pub(super) fn decide(&mut self, now_ns: u64) {
+        self.choice_is_old |=
+            self.newcomers_wait_ns.is_some_and(|end_ns| (self.looked_ns..=now_ns).contains(&end_ns));
         // Most messages bring nothing new, and the search is the dearest thing that this machine does.
-        let choice = if std::mem::take(&mut self.choice_is_old) { self.best_group() } else { self.choice };
+        let choice =
+            if std::mem::take(&mut self.choice_is_old) { self.best_group(now_ns) } else { self.choice };
         if choice != self.choice {
             self.yields = 0;
         }
@@ -32,10 +35,20 @@ impl Membership {
         self.looked_ns = now_ns;
     }
 
-    fn best_group(&self) -> u64 {
+    /// A node that joins meets the members one after the other. Its votes must not expel one that it has yet to meet.
+    fn best_group(&mut self, now_ns: u64) -> u64 {
         let (voters, rule) = (self.quorum.voters(), self.quorum.rule());
         let known = Known { rows: &self.rows, over: self.over(), voters, rule };
-        known.group_of(self.config.own)
+        let choice: u64 = known.group_of(self.config.own);
+        let newcomers: u64 = known.displacing_newcomers(choice);
+        if newcomers == 0 || self.mutation == Mutation::NewcomerDisplaces {
+            self.newcomers_wait_ns = None;
+            return choice;
+        }
+        if now_ns >= *self.newcomers_wait_ns.get_or_insert(now_ns + NEWCOMER_WAIT_NS) {
+            return choice;
+        }
+        Known { over: known.over | newcomers, ..known }.group_of(self.config.own)
     }
 
     /// Slots of which only the row of a life is known that is over.
@@ -277,7 +290,7 @@ impl Membership {
         let standing = self.quorum.own().standing;
         self.change_quietly(|row| {
             row.installed = view;
-            row.holds = owned;
+            row.holds = owned | row.holds & Row::RUNS_RESOURCES;
             row.set_standing(standing);
         });
         self.outputs.push_back(Output::Install { installed: self.installed, owned, keeps });

@@ -294,6 +294,8 @@ pub struct Membership {
     /// Whether something has changed that the choice depends on.
     choice_is_old: bool,
     choice_since_ns: u64,
+    /// While joining nodes would displace a member: the time from which they may.
+    newcomers_wait_ns: Option<u64>,
     /// A hand-over brings the own share of the owners only; the members know the rest, and nobody is told this part.
     owners_partial: bool,
     /// Whether the announced view was not the choice, but yielded to.
@@ -408,6 +410,7 @@ impl Membership {
             wished: config.ceiling,
             choice: 0,
             choice_is_old: true,
+            newcomers_wait_ns: None,
             choice_since_ns: config.started_ns,
             owners_partial: false,
             yielded: false,
@@ -509,7 +512,7 @@ impl Membership {
                 self.survivor.link_wait_end_ns = may_presume.then_some(0);
             }
             Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
-            Input::Holder(is_holder) => self.survivor.is_idle = !is_holder,
+            Input::Holder(is_holder) => self.survivor.is_holder = Some(is_holder),
             Input::OwnLink(is_up, is_deaf) => self.link_changed(is_up, is_deaf, now_ns),
             Input::Listen => self.listen(now_ns),
             Input::Recover { members } => self.recover(members),
@@ -560,7 +563,7 @@ impl Membership {
             self.presume_from_ns(),
         ];
         let times = times.into_iter().chain(self.lost.again_ns()).chain(self.quorum.next_timeout());
-        let times = times.chain(self.ring_check.next_timeout());
+        let times = times.chain(self.ring_check.next_timeout()).chain(self.newcomers_wait_ns);
         let change = self.underway.as_ref().and_then(Change::timeout);
         for at in times.chain(self.company_timeouts()).chain(self.confirmation.timeout()).chain(change) {
             if at > self.looked_ns {

@@ -32,7 +32,7 @@ pub struct Row {
     pub floor: u64,
     /// The view that it has installed.
     pub installed: View,
-    /// The resources that are its own under that view.
+    /// The resources that are its own under that view, and [`Row::RUNS_RESOURCES`].
     pub holds: u64,
     /// The resources that it could serve now.
     pub able: u64,
@@ -45,6 +45,10 @@ pub struct Row {
 }
 
 impl Row {
+    /// In `holds`: it has quorum, and runs a resource that runs on only one node. No `[[address]]` has this bit, and all
+    /// releases count a node with any bit as a holder.
+    pub const RUNS_RESOURCES: u64 = 1 << ringbeat_common::limits::SERVICE_GATE;
+
     /// Whether it hears a slot.
     pub const fn hears(&self, slot: u8) -> bool {
         self.heard >> (slot & 63) & 1 != 0

@@ -46,8 +46,8 @@ pub struct StoreRole {
 pub(super) struct Survivor {
     pub(super) store: StoreRole,
     pub(super) is_availability_first: bool,
-    /// The controller has said that no resource depends on a presumption.
-    pub(super) is_idle: bool,
+    /// Whether a resource that runs on only one node runs here; none until the controller has said.
+    pub(super) is_holder: Option<bool>,
     /// It presumes nothing before this time, because it has only just become able to hear.
     pub(super) listen_until_ns: u64,
     /// A new daemon waits for a usable link until then; 0 once it has met its peer or has presumed.
@@ -99,7 +99,7 @@ impl Membership {
     }
 
     fn is_idle(&self) -> bool {
-        self.survivor.is_idle && self.own_row().holds == 0
+        self.survivor.is_holder == Some(false) && self.own_row().holds == 0
     }
 
     /// Whether this node is the sole survivor, and not merely by presumption.
@@ -209,6 +209,16 @@ impl Membership {
         let is_heeded = self.mutation != Mutation::SurvivorUnheeded;
         let known = if is_heeded { self.survivors() & self.hears | awaited } else { 0 };
         self.quorum.set_survivors(self.survivors(), known);
+        self.say_whether_serving();
+    }
+
+    /// Of two nodes that lose each other, the one that serves keeps the others. A node that was left out does not count, though
+    /// its resources may run on: it would win the members back while they fence it.
+    fn say_whether_serving(&mut self) {
+        let is_told: bool = self.mutation != Mutation::ServingUntold;
+        let serves: bool = self.survivor.is_holder == Some(true) && self.is_quorate() && is_told;
+        let bit: u64 = if serves { Row::RUNS_RESOURCES } else { 0 };
+        self.change_quietly(|row| row.holds = row.holds & !Row::RUNS_RESOURCES | bit);
     }
 
     /// Whether a survivor of a higher rank is heard whose node configuration differs, so that no common view settles it.

@@ -48,7 +48,7 @@ pub enum ToSupervisor {
     Released,
     /// Whether this node, as one of two, may take over from a peer that is only silent.
     AvailabilityFirst(bool),
-    /// With availability first: whether this node runs a resource that runs on only one node.
+    /// Whether this node runs a resource that runs on only one node.
     Holder(bool),
     /// With availability first: an interface or a check has recovered. The heartbeat links may be about to.
     Listen,

@@ -1,5 +1,6 @@
 //! What a daemon may do before a majority has confirmed its configuration, and a fence device that switches the wrong machine.
 
+use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::desired::NoQuorumPolicy;
 
 use crate::stack::Seed;
@@ -57,9 +58,10 @@ fn wrong_outlet(number: u64) -> Seed {
     seed
 }
 
-/// An idle node is lost while the other one restarts gracefully.
+/// A node is lost while another one restarts gracefully. In odd histories it runs a resource too, so it weighs as much as the holder.
 fn loss_during_a_restart(number: u64) -> Seed {
-    let mut seed = Seed::quiet(number, 3, &ADDRESS.replace("n0", "n2")).with([(1010, 9000, Fault::Crash(0))]);
+    let resources: String = format!("{}\n{}", ADDRESS.replace("n0", "n2"), ["", FENCED][number as usize % 2]);
+    let mut seed = Seed::quiet(number, 3, &resources).with([(1010, 9000, Fault::Crash(0))]);
     seed.story.deeds.push((1000 * MS, Deed::Restart(1)));
     seed.story.holders = (1000..2000).step_by(10).map(|at_ms| (at_ms * MS, 2)).collect();
     seed
@@ -76,6 +78,29 @@ fn restart_without_a_configuration(number: u64) -> Seed {
         (1000, 9000, Fault::Crash(2)),
     ]);
     seed.edit(0, |desired| desired.cluster.no_quorum_policy = NoQuorumPolicy::Stop)
+}
+
+/// A node with two votes boots at 1500 ms, and does not hear the first member for so long.
+fn late_handshake(number: u64, late_ms: u64) -> Seed {
+    let mut seed: Seed = Seed::quiet(number, 4, ADDRESS)
+        .with([(1000, 500, Fault::Crash(3)), (1400, 100 + late_ms, Fault::Oneway(0, 3))]);
+    (seed.plan.votes[3], seed.plan.interval_ns) = (2, 5 * MS);
+    seed
+}
+
+#[test]
+fn a_joining_node_displaces_a_member_only_after_a_wait() {
+    for number in 0..3 {
+        let is_expelled = |(late_ms, mutation)| {
+            let mut world = late_handshake(number, late_ms).at(1400, mutation);
+            (0..100).any(|_| {
+                world.run_until(world.now_ns + 10 * MS);
+                !world.nodes[1].membership().installed().view.has(0)
+            })
+        };
+        let cases = [(150, Mutation::None), (150, Mutation::NewcomerDisplaces), (2000, Mutation::None)];
+        assert_eq!(cases.map(is_expelled), [false, true, true], "seed {number}");
+    }
 }
 
 #[test]

@@ -68,9 +68,9 @@ impl Presumption {
         let may = self.is_availability_first
             && (!awaits_peer || self.may_presume)
             && self.gateways.as_ref().is_none_or(|it| it.is_reached);
-        let is_holder = may.then(|| member.is_holder());
+        let is_holder: bool = member.is_holder();
         [
-            is_holder.filter(|it| self.is_holder.replace(*it) != Some(*it)).map(ToSupervisor::Holder),
+            (self.is_holder.replace(is_holder) != Some(is_holder)).then_some(ToSupervisor::Holder(is_holder)),
             (std::mem::replace(&mut self.may_presume, may) != may)
                 .then_some(ToSupervisor::AvailabilityFirst(may)),
         ]
