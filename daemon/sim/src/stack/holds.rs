@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::Score;
 use ringbeat_core::policy::desired::{Colocation, Desired, Group, Location, Node, Role};
 
@@ -206,11 +205,6 @@ fn absent_after_maintenance(number: u64) -> Seed {
 #[test]
 fn a_node_that_shut_down_in_maintenance_is_not_fenced_for_what_it_never_ran() {
     holds(40, absent_after_maintenance);
-    // The promises accept the fencing of any absent node.
-    for number in [1, 3] {
-        let is_fenced = |mutation| absent_after_maintenance(number).at(3400, mutation).upper.met.fenced != 0;
-        assert_eq!([Mutation::None, Mutation::LeaverUnknown].map(is_fenced), [false, true], "seed {number}");
-    }
 }
 
 #[test]
@@ -219,6 +213,7 @@ fn holds_keep_their_promises() {
 }
 
 caught! {
+    leaver_unknown: left_cleanly by LeaverUnknown in absent_after_maintenance;
     address_not_restored: service by AddressNotRestored in seed;
     leftover_held: service by LeftoverHeld in seed;
     held_failure_kept: hold_ends_quietly by HeldFailureKept in seed;
