@@ -38,6 +38,7 @@ fn detector(peers: u8, links: u8) -> Detector {
         own: 0,
         peers: (1..=peers).collect(),
         links: (0..links).map(times).collect(),
+        absent: Default::default(),
         daemon_stall_ns: 1000 * MS,
         damping: Damping::default(),
     };

@@ -52,6 +52,24 @@ pub fn fault(interface: &str) -> Option<&'static str> {
     }
 }
 
+/// The packets that an interface has received.
+pub fn received_packets(interface: &str) -> Option<u64> {
+    counter(interface, 1)
+}
+
+/// The packets that it has sent.
+pub fn sent_packets(interface: &str) -> Option<u64> {
+    counter(interface, 9)
+}
+
+/// Unlike netlink, this file does not wait for the RTNL lock.
+fn counter(interface: &str, column: usize) -> Option<u64> {
+    let table: String = std::fs::read_to_string("/proc/thread-self/net/dev").ok()?;
+    let counters: &str =
+        table.lines().find_map(|line| line.trim_start().strip_prefix(interface)?.strip_prefix(':'))?;
+    counters.split_whitespace().nth(column)?.parse().ok()
+}
+
 /// Why no service address can be on the interface, whatever its state: its gate reads Ethernet headers. One on `lo` is gated
 /// where its packets leave. An interface keeps what it is for as long as it has its number.
 pub fn unsuited(ifindex: u32) -> Option<String> {

@@ -13,6 +13,7 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use crate::discovery::{self, Ending};
 use crate::exit::{Exit, Refusal};
+use crate::network::nic::{ProbeRequest, list_ports, probe_ports};
 use crate::plane::features;
 use crate::source;
 use crate::sys::{realtime, resident};
@@ -64,6 +65,15 @@ struct Arguments {
     /// A routing daemon announces the routes of that table. ringbeat-routes.service runs this.
     #[arg(long, value_name = "TABLE", value_parser = route_export::parse_table, conflicts_with_all = ["clear_pins", "probe", "check", "witness"])]
     export_routes: Option<u32>,
+    /// Print this node's Ethernet ports as JSON, for `ringbeat cluster setup`, `add-link` and `qualify`.
+    #[arg(long, hide = true, exclusive = true)]
+    list_ports: bool,
+    /// Print as JSON which ports each --port hears. The same commands run this on all nodes at once.
+    #[arg(long, hide = true, value_name = "TOKEN:NODE:MS")]
+    probe_ports: Option<ProbeRequest>,
+    /// An interface to probe.
+    #[arg(long, hide = true, requires = "probe_ports")]
+    port: Vec<String>,
     /// The daemon's own child process, which validates one proposal.
     #[arg(long, hide = true)]
     validate_proposal: bool,
@@ -80,6 +90,12 @@ pub fn run() -> ExitCode {
     };
     if arguments.validate_proposal {
         return state::validation::child_main();
+    }
+    if arguments.list_ports {
+        return print_json(list_ports().map_err(|error| format!("cannot list interfaces: {error}")));
+    }
+    if let Some(request) = arguments.probe_ports {
+        return print_json(probe_ports(request, &arguments.port));
     }
     abort_on_panic();
     realtime::prepare_heaps();
@@ -151,6 +167,11 @@ fn report(result: Result<(), Refusal>) -> ExitCode {
     let Err(refusal) = result else { return ExitCode::SUCCESS };
     let _ = writeln!(std::io::stderr(), "ringbeatd: {}", refusal.message);
     ExitCode::from(refusal.exit as u8)
+}
+
+fn print_json(result: Result<impl serde::Serialize, String>) -> ExitCode {
+    let printed = result.map(|value| _ = writeln!(std::io::stdout(), "{}", serde_json::json!(value)));
+    report(printed.map_err(|why| Refusal::because(Exit::Failed, why)))
 }
 
 fn probe() -> ExitCode {

@@ -184,7 +184,7 @@ fn start_daemon(
     let door = FailoverDoor(door);
     let in_force = electorate.outgoing().map(|(before, _)| before);
     let (restart_files, saved, store_role) = RestartFiles::take(config.cluster().control(), incarnation);
-    let may_presume = saved.may_presume;
+    let (may_presume, is_holder) = (saved.may_presume, saved.is_holder);
     let spec = ring::Spec {
         config: &config,
         in_force,
@@ -327,6 +327,7 @@ fn start_daemon(
         incarnation,
         adopted,
         may_presume,
+        is_holder,
         pins,
         cgroups,
         warnings,
@@ -521,6 +522,7 @@ pub fn clear_pins(path: &Path) -> Result<(), Refusal> {
         &former,
         None,
     )?;
+    crate::network::nic::release_nics(&config);
     Pins::remove_home(Path::new(BPFFS), config.cluster().name()).map_err(|error| {
         Refusal::because(Exit::Pins, format!("cannot clear the BPF pins in {BPFFS}: {error}"))
     })

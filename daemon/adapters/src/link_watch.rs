@@ -58,7 +58,8 @@ impl LinkWatch {
         let mut faults = NetworkFaults { warnings, ..NetworkFaults::default() };
         let before: BTreeMap<(u8, u8), u64> = std::mem::take(&mut self.silences);
         for link in links {
-            for slot in supervisor.peers().filter(|slot| view.has(*slot)) {
+            let is_expected = |slot: &u8| view.has(*slot) && supervisor.detector().shares_link(link, *slot);
+            for slot in supervisor.peers().filter(is_expected) {
                 match edge_state(supervisor, link, slot) {
                     EdgeState::Up | EdgeState::Late => {}
                     EdgeState::OwnDown => {
@@ -77,7 +78,9 @@ impl LinkWatch {
             }
         }
         for ((link, slot), ends) in &self.outages {
-            if ends.len() == FLAPS && now_ns < ends[FLAPS - 1] + WINDOW_NS && now_ns < ends[0] + STABLE_NS {
+            let is_flapping: bool =
+                ends.len() == FLAPS && now_ns < ends[FLAPS - 1] + WINDOW_NS && now_ns < ends[0] + STABLE_NS;
+            if is_flapping && supervisor.detector().shares_link(*link, *slot) {
                 faults.flapping.insert((*link, names.name_of(*slot)));
             }
         }

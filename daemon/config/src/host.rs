@@ -16,22 +16,28 @@ pub enum NodeAddress {
     Ip(IpAddr),
     /// A host name, in lower case. The daemon resolves it.
     Host(String),
+    /// The node is not on this link.
+    Absent,
 }
 
 impl NodeAddress {
+    /// How the file writes [`Self::Absent`].
+    pub const ABSENT: &str = "-";
+
     /// None if the text is neither an IP address nor a host name.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         match text.parse() {
             Ok(address) => Some(Self::Ip(address)),
+            Err(_) if text == Self::ABSENT => Some(Self::Absent),
             Err(_) => is_host_name(text).then(|| Self::Host(text.to_ascii_lowercase())),
         }
     }
 
-    /// The IP address, unless it is a host name.
+    /// The IP address, if the file gives one.
     pub const fn ip(&self) -> Option<IpAddr> {
         match self {
             Self::Ip(address) => Some(*address),
-            Self::Host(_) => None,
+            Self::Host(_) | Self::Absent => None,
         }
     }
 }
@@ -41,6 +47,7 @@ impl fmt::Display for NodeAddress {
         match self {
             Self::Ip(address) => address.fmt(out),
             Self::Host(name) => name.fmt(out),
+            Self::Absent => Self::ABSENT.fmt(out),
         }
     }
 }

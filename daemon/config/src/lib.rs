@@ -29,6 +29,7 @@ mod service;
 mod timeout;
 mod totem;
 mod validate;
+mod wiring;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -54,6 +55,7 @@ pub use crate::reload::{KeyChange, ReloadError, ReloadPlan};
 pub use crate::ring::{Cipher, LinkMode, RING_PORT_BASE, RingConfig};
 pub use crate::service::{Service, unusable};
 pub use crate::totem::Totem;
+pub use crate::wiring::Port;
 
 /// The largest configuration file that is read, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 1 << 20;
@@ -115,6 +117,7 @@ pub struct Link {
     mcastaddr: Option<IpAddr>,
     ttl: u8,
     ring_port: Option<u16>,
+    tune: bool,
 }
 
 /// A member of the cluster.
@@ -129,6 +132,8 @@ pub struct Node {
     addresses: Vec<NodeAddress>,
     votes: u8,
     witness: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ports: Vec<Port>,
 }
 
 impl Config {
@@ -406,6 +411,11 @@ impl Link {
         self.ttl
     }
 
+    /// Whether the daemon sets the link's NICs for low latency.
+    pub const fn tune(&self) -> bool {
+        self.tune
+    }
+
     /// Time from one probe to the next, in ns.
     pub const fn interval_ns(&self) -> u64 {
         self.interval_us as u64 * 1_000
@@ -512,6 +522,11 @@ impl Serialize for Link {
         match self.ring_port {
             Some(port) => view.serialize_field("ring_port", &port)?,
             None => view.skip_field("ring_port")?,
+        }
+        if self.tune {
+            view.serialize_field("tune", &true)?;
+        } else {
+            view.skip_field("tune")?;
         }
         view.end()
     }

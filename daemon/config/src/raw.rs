@@ -123,6 +123,7 @@ pub(crate) struct RawLink {
     pub(crate) mcastaddr: Option<Spanned<String>>,
     pub(crate) ttl: Option<Spanned<i128>>,
     pub(crate) ring_port: Option<Spanned<i128>>,
+    pub(crate) tune: Option<bool>,
 }
 
 /// One `[[node]]`.
@@ -136,6 +137,17 @@ pub(crate) struct RawNode {
     pub(crate) witness: Option<bool>,
     pub(crate) nodeid: Option<Spanned<i128>>,
     pub(crate) corosync_name: Option<Spanned<String>>,
+    #[serde(default)]
+    pub(crate) ports: Vec<RawPort>,
+}
+
+/// One entry of a node's `ports`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RawPort {
+    pub(crate) link: Spanned<i128>,
+    pub(crate) interface: Spanned<String>,
+    pub(crate) peer: Option<Spanned<String>>,
 }
 
 /// One `[[address]]`.

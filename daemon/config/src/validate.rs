@@ -19,7 +19,9 @@ use crate::raw::{RawCluster, RawConfig, RawLink, RawNode, RawRing};
 use crate::ring::{Cipher, LinkMode, PORT_MAX, RING_PORT_BASE, RingConfig};
 use crate::timeout::{KERNEL_TIMEOUT_MAX_US, LinkTimeout};
 use crate::totem::Totem;
-use crate::{Cluster, Config, Link, NODES_LEAST, Node, NodeAddress, PORT_BASE, corosync, host, service};
+use crate::{
+    Cluster, Config, Link, NODES_LEAST, Node, NodeAddress, PORT_BASE, corosync, host, service, wiring,
+};
 
 type Span = Range<usize>;
 
@@ -57,6 +59,7 @@ pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) ->
     let quorum = crate::quorum::rule(&check, raw.quorum.as_ref(), &nodes)?;
     let me = check.own(raw_cluster.node.as_ref(), &nodes, hostname, &cluster_span)?;
     let links: Vec<Link> = links.into_iter().map(|(link, _)| link).collect();
+    wiring::check_paths(&check, &raw.node, &nodes, &links, ring.link_mode)?;
     let services = service::services(source, &raw.address, &links, &nodes)?;
     let lease_us = links.iter().map(Link::deadline_ns).max().unwrap_or(0) / 1000;
     if !services.is_empty() && u64::from(cluster.gate_slack_us) * 2 > lease_us {
@@ -265,6 +268,7 @@ impl Check<'_> {
             mcastaddr: raw.mcastaddr.as_ref().map(|value| self.group(value, network)).transpose()?,
             ttl: self.number("link.ttl", raw.ttl.as_ref(), 0, u64::from(u8::MAX), 1)?,
             ring_port: ring_port.transpose()?,
+            tune: raw.tune.unwrap_or(false),
         })
     }
 
@@ -310,6 +314,9 @@ impl Check<'_> {
                 return Err(ConfigError::DuplicateNodeName { name: node.name, at });
             }
             for (index, (address, value)) in node.addresses.iter().zip(raw.addresses.get_ref()).enumerate() {
+                if *address == NodeAddress::Absent {
+                    continue;
+                }
                 if let Some(first) = addresses.insert((index, address.clone()), value.span()) {
                     let at = self.again(value.span(), first);
                     return Err(ConfigError::DuplicateAddress { address: address.clone(), at });
@@ -348,12 +355,14 @@ impl Check<'_> {
         }
         let addresses = given.iter().zip(links).map(|(value, link)| self.address(value, link, links));
         let nodeid = raw.nodeid.as_ref().map(|it| self.number_given("node.nodeid", it, 1, u32::MAX.into()));
+        let addresses: Vec<NodeAddress> = addresses.collect::<Result<_, _>>()?;
         Ok(Node {
             id,
             nodeid: nodeid.transpose()?,
+            ports: wiring::ports(self, &raw.ports, &addresses, links)?,
             name: name.clone(),
             corosync_name: raw.corosync_name.as_ref().map(|it| self.corosync_name(it)).transpose()?,
-            addresses: addresses.collect::<Result<_, _>>()?,
+            addresses,
             votes: self.number("node.votes", raw.votes.as_ref(), 0, u64::from(u8::MAX), 1)?,
             witness: raw.witness.unwrap_or(false),
         })

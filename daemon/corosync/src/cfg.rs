@@ -221,7 +221,7 @@ fn node_status(nodeid: u32, version: u32, cluster: &Cluster, ring: &RingReport) 
     }
     let node = cluster.find(nodeid).ok_or(CsError::FailedOperation)?;
     let (sources, targets) = (cluster.addresses_of(cluster.own()), cluster.addresses_of(node));
-    let links = cluster.config.links().iter().map(|link| link.id());
+    let links = cluster.links_to(node).into_iter();
     let is_reachable = links.clone().any(|link| cluster.is_connected(node.slot(), link));
     let mut fields =
         Fields::sized(4200).list(24, &[version, node.nodeid()]).bytes(32, &[is_reachable.into()]);

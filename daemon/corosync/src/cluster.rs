@@ -76,6 +76,15 @@ impl Cluster {
             || self.connected.get(usize::from(slot)).is_some_and(|links| links >> link & 1 != 0)
     }
 
+    /// The ids of the links that this node and another are both on.
+    pub(crate) fn links_to(&self, node: &Node) -> Vec<u8> {
+        let links = self.config.links().iter().enumerate();
+        links
+            .filter(|(index, _)| self.own().is_on(*index) && node.is_on(*index))
+            .map(|(_, link)| link.id())
+            .collect()
+    }
+
     /// A node's address on each link, by link id. A host name that has not been resolved is left out.
     pub(crate) fn addresses_of(&self, node: &Node) -> BTreeMap<u8, IpAddr> {
         let links = self.config.links().iter().zip(node.addresses());

@@ -37,6 +37,8 @@ struct GracefulRestart {
     controller: Option<serde_json::Value>,
     #[serde(default)]
     may_presume: bool,
+    #[serde(default)]
+    is_holder: bool,
     /// The three words of the view, and the index.
     committed: Option<[u64; 4]>,
 }
@@ -76,6 +78,7 @@ impl RestartFiles {
                     }
                 }
                 state.may_presume = graceful.may_presume;
+                state.is_holder = graceful.is_holder;
                 state.committed = graceful.committed.map(|[epoch, members, rest, index]| Place {
                     view: View { epoch, members, rest },
                     index,
@@ -105,7 +108,7 @@ impl RestartFiles {
     /// The daemon exits for a graceful restart that ends at `until_ns`.
     pub(super) fn save(
         &self,
-        RestartState { running, checks, failover, controller, may_presume, committed }: RestartState,
+        RestartState { running, checks, failover, controller, may_presume, is_holder, committed }: RestartState,
         store: StoreRole,
         until_ns: u64,
     ) {
@@ -117,6 +120,7 @@ impl RestartFiles {
             failover,
             controller: serde_json::to_value(controller).ok(),
             may_presume,
+            is_holder,
             committed: committed.map(|Place { view, index }| [view.epoch, view.members, view.rest, index]),
         });
         self.write(&Content { running, graceful });

@@ -194,6 +194,11 @@ impl Worker {
             })
         };
         self.node.controller_mut().check_interfaces(is_up, boot_ns());
+        let received = |address: IpAddr, named: &str| {
+            let interface: String = interfaces.choose(Some(named), address).ok()?;
+            interfaces.is_copper_link(&interface).then(|| carrier::received_packets(&interface))?
+        };
+        self.node.controller_mut().check_cables(received, boot_ns());
         self.feed(NodeInput::Tick);
         self.carry_out();
         let ledger = self.node.controller().ledger();

@@ -33,6 +33,8 @@ pub(super) struct KernelPrograms {
 /// A link's place in the network.
 pub(super) struct LinkSite<'a> {
     pub(super) interfaces: &'a Interfaces,
+    /// The link has `tune`.
+    pub(super) is_tuned: bool,
     /// Its interfaces; several only in a mesh.
     pub(super) ports: &'a [&'a Interface],
     /// None until an interface has had the link's address.
@@ -69,7 +71,8 @@ impl LinkDatapath {
             suited.iter().map(|port| self.sharing(site, port)).collect();
         let has_xdp = self.kernel.wanted == Datapath::Auto
             && self.ports.values().any(|it| it.mode < Mode::Tc || it.has_old_program);
-        self.mark.update(shared.iter().any(Option::is_some), has_xdp);
+        self.mark.update(shared.iter().any(Option::is_some), has_xdp || site.is_tuned);
+        let is_shared: bool = self.mark.is_set() || shared.iter().any(Option::is_some);
         for (interface, shared) in suited.iter().zip(shared) {
             self.update_port(interface, site.own.is_some(), shared, symptom);
         }
@@ -81,7 +84,7 @@ impl LinkDatapath {
             None => self.ports.values().max_by_key(|it| it.mode).map(PortDatapath::state).unwrap_or_default(),
         };
         let parked = self.ports.values().flat_map(|it| it.state().parked).collect();
-        DatapathState { has_egress, parked, repairs: self.repairs.clone(), ..state }
+        DatapathState { has_egress, is_shared, parked, repairs: self.repairs.clone(), ..state }
     }
 
     /// The link is removed.

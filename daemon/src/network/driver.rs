@@ -5,7 +5,7 @@ use crate::sys::old_kernel::is_before;
 use crate::sys::socket::interface_driver;
 
 /// About the largest MTU at which a frame fits one page with XDP's headroom.
-const ONE_PAGE_MTU: u32 = 3500;
+pub(super) const ONE_PAGE_MTU: u32 = 3500;
 
 /// A driver, by its name.
 pub(super) struct NicDriver(String);
@@ -21,6 +21,16 @@ impl NicDriver {
 
     pub(super) fn detaches_without_reset(&self) -> bool {
         matches!(self.0.as_str(), "virtio_net" | "veth")
+    }
+
+    /// Whether it changes interrupt moderation on the running NIC. ixgbe and mlx5 do not.
+    pub(super) fn moderates_without_reset(&self) -> bool {
+        matches!(self.0.as_str(), "e1000e" | "igb" | "igc" | "i40e" | "ice" | "ena" | "virtio_net")
+    }
+
+    /// Common drivers that are known to have no native XDP. Of others the kernel says so when it is tried.
+    pub(super) fn lacks_xdp(&self) -> bool {
+        matches!(self.0.as_str(), "e1000" | "e1000e" | "tg3" | "bnx2x" | "r8169")
     }
 
     /// Even the stub keeps its receive offloads off.

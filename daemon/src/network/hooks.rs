@@ -48,6 +48,17 @@ impl PortHooks {
         }
     }
 
+    /// Has the stub pass all frames on. The driver is not involved.
+    pub(super) fn empty_stub(&self) {
+        if let Some(stub) = self.stub().filter(|stub| stub.found() == Some(DriverProgram::Stub)) {
+            let _ = stub.pins.hold_open().and_then(|_open| stub.attach(self.ifindex, None));
+        }
+    }
+
+    pub(super) fn has_tc(&self) -> bool {
+        self.relay.heartbeat.pins().is_some_and(|pins| pins.has(&self.pin(Mode::Tc)))
+    }
+
     pub(super) fn detach_xdp(&self) {
         self.relay.heartbeat.detach(&self.xdp_prefix(), None);
     }

@@ -1,7 +1,8 @@
 //! One interface, from its netlink message.
 
-use netlink_packet_core::NlasIterator;
 use ringbeat_control::BondReport;
+
+use crate::netlink::Attributes;
 
 /// The netlink header and `struct ifinfomsg`, and where that has the type and the index.
 const HEADER_BYTES: usize = 16 + 16;
@@ -14,7 +15,10 @@ const IFLA_MTU: u16 = 4;
 const IFLA_LINK: u16 = 5;
 const IFLA_MASTER: u16 = 10;
 const IFLA_LINKINFO: u16 = 18;
+const IFLA_PROMISCUITY: u16 = 30;
 const IFLA_LINK_NETNSID: u16 = 37;
+const IFLA_XDP: u16 = 43;
+const IFLA_XDP_ATTACHED: u16 = 2;
 const IFLA_INFO_KIND: u16 = 1;
 const IFLA_INFO_DATA: u16 = 2;
 const IFLA_VRF_TABLE: u16 = 1;
@@ -49,9 +53,11 @@ pub(super) struct Interface {
     pub(super) is_ethernet: bool,
     /// A loopback or dummy interface: it holds addresses, and no packet leaves by it.
     pub(super) is_local: bool,
+    /// It is promiscuous or has an XDP program, so something reads its frames.
+    pub(super) is_tapped: bool,
 }
 
-/// Reads the few attributes that matter by hand: a full parse fails on attributes that a newer kernel has changed.
+/// Reads the few attributes that matter.
 pub(super) fn parse(message: &[u8]) -> Option<Interface> {
     let hardware = u16::from_ne_bytes(*message.get(TYPE_AT..)?.first_chunk()?);
     let all = Attributes(message.get(HEADER_BYTES..)?);
@@ -79,33 +85,9 @@ pub(super) fn parse(message: &[u8]) -> Option<Interface> {
         bond,
         is_ethernet: hardware == libc::ARPHRD_ETHER,
         is_local: hardware == libc::ARPHRD_LOOPBACK || kind == "dummy",
+        is_tapped: [all.number(IFLA_PROMISCUITY), all.nested(IFLA_XDP).number(IFLA_XDP_ATTACHED)]
+            .iter()
+            .any(|value| value.unwrap_or(0) != 0),
         kind,
     })
-}
-
-#[derive(Clone, Copy)]
-struct Attributes<'a>(&'a [u8]);
-
-impl<'a> Attributes<'a> {
-    fn get(self, kind: u16) -> Option<&'a [u8]> {
-        let found = NlasIterator::new(self.0).map_while(Result::ok).find(|it| it.kind() == kind)?;
-        let length: usize = found.length().into();
-        found.into_inner().get(4..length)
-    }
-
-    fn nested(self, kind: u16) -> Self {
-        Self(self.get(kind).unwrap_or_default())
-    }
-
-    fn text(self, kind: u16) -> String {
-        String::from_utf8_lossy(self.nested(kind).0).trim_end_matches('\0').to_owned()
-    }
-
-    fn number(self, kind: u16) -> Option<u32> {
-        match *self.get(kind)? {
-            [byte] => Some(byte.into()),
-            [one, other] => Some(u16::from_ne_bytes([one, other]).into()),
-            ref bytes => bytes.first_chunk().copied().map(u32::from_ne_bytes),
-        }
-    }
 }

@@ -140,16 +140,29 @@ pub(crate) fn changed_interfaces(message: &[u8]) -> impl Iterator<Item = u32> {
 
 /// The newest snapshot, for any thread.
 #[derive(Clone, Debug, Default)]
-pub struct InterfaceTable(pub(super) Arc<ArcSwap<Interfaces>>, Arc<ArcSwap<BTreeSet<(IpAddr, u32)>>>);
+pub struct InterfaceTable(
+    pub(super) Arc<ArcSwap<Interfaces>>,
+    Arc<ArcSwap<BTreeSet<(IpAddr, u32)>>>,
+    Arc<ArcSwap<BTreeSet<String>>>,
+);
 
 impl InterfaceTable {
     pub(super) fn new(interfaces: Interfaces) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(interfaces)), Arc::default())
+        Self(Arc::new(ArcSwap::from_pointee(interfaces)), Arc::default(), Arc::default())
     }
 
     /// The newest snapshot.
     pub fn snapshot(&self) -> Arc<Interfaces> {
         self.0.load_full()
+    }
+
+    /// Whether an interface is a link's, and a copper port.
+    pub fn is_copper_link(&self, interface: &str) -> bool {
+        self.2.load().contains(interface)
+    }
+
+    pub(super) fn set_copper_links(&self, interfaces: BTreeSet<String>) {
+        self.2.store(Arc::new(interfaces));
     }
 
     /// Adds floating IPs that release 0.1 or another engine has left without a mark. Before Linux 6.4 an IPv4 address cannot get one later.

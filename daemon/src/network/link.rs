@@ -42,7 +42,7 @@ type SocketSettings = (SocketAddr, Option<IpNet>, Option<u32>);
 
 impl LinkSetup {
     pub(super) fn new(config: &Config, index: usize) -> Self {
-        let others = config.nodes().iter().filter(|node| node.id() != config.own().id());
+        let others = config.nodes().iter().filter(|node| node.id() != config.own().id() && node.is_on(index));
         Self {
             link: config.links()[index].clone(),
             own_slot: config.own().slot(),
@@ -79,6 +79,10 @@ impl LinkSetup {
         answers: &HostAnswers,
         taken: &[(u32, u8)],
     ) -> (LinkBinding, Option<SocketError>) {
+        if self.own == NodeAddress::Absent {
+            (self.ifindex, self.ports, self.sockets) = (None, PeerPorts::default(), None);
+            return (LinkBinding::default(), None);
+        }
         let mut unresolved = Vec::new();
         let own = self.address_of(self.own_slot, &self.own.clone(), answers, &mut unresolved);
         let kept = self.kept_interface(interfaces, own.as_ref().ok());
@@ -251,6 +255,7 @@ impl LinkSetup {
         let name = match address {
             NodeAddress::Ip(address) => return Ok(*address),
             NodeAddress::Host(name) => name,
+            NodeAddress::Absent => return Err("the node is not on this link".to_owned()),
         };
         let found = answers.get(name).ok_or_else(|| format!("the host name {name} has not been resolved"))?;
         let is_ipv4 = self.is_ipv4(answers);

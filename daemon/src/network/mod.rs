@@ -14,6 +14,7 @@ mod interfaces;
 mod link;
 mod mesh;
 pub mod neighbours;
+pub(crate) mod nic;
 mod port;
 mod reload_check;
 mod resolver;

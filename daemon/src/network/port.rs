@@ -8,19 +8,23 @@ use ringbeat_config::Datapath;
 use ringbeat_control::DatapathReason;
 
 use super::DatapathState;
-use super::driver::NicDriver;
+use super::driver::{NicDriver, ONE_PAGE_MTU};
 use super::hooks::PortHooks;
 use super::interface::Interface;
+use super::nic::explain_refusal;
 use super::selfcheck::Symptom;
 use crate::plane::Mode;
+use crate::plane::link::XdpRefusal;
 use crate::plane::stub::DriverProgram;
 
 /// Between two attempts to attach where that has failed; the other program may be gone by then.
 const RETRY: Duration = Duration::from_secs(5);
 /// If the symptom is back this soon, attaching again has not cured it.
 const RELAPSE: Duration = Duration::from_secs(20);
-/// The least time between two repairs where the mode is forced: each may reset the NIC.
+/// The least time between two repairs where the mode is forced.
 const FORCED_PAUSE: Duration = Duration::from_secs(60);
+const KEPT: &str = "kept from the previous daemon; stop and start ringbeatd to try native";
+const NO_XDP: &str = "the driver has no native XDP";
 const TAKEN: &str = "another XDP program is already attached, perhaps by another cluster, and an interface takes only one; \
      set datapath = \"tc\", or remove a stopped cluster's directory in /sys/fs/bpf with `ringbeatd --clear-pins`";
 
@@ -37,6 +41,9 @@ pub(super) struct PortDatapath {
     modes: Vec<Mode>,
     pub(super) mode: Mode,
     fallback: Option<String>,
+    refusal: XdpRefusal,
+    /// A repair has left the stub in the driver, where it passes all frames on to tc.
+    has_idle_stub: bool,
     /// The driver still has the program of an earlier release, which has to pass all frames on to tc.
     pub(super) has_old_program: bool,
     retry_at: Instant,
@@ -59,7 +66,8 @@ impl PortDatapath {
             Datapath::Generic => vec![Mode::Generic],
             Datapath::Tc => vec![Mode::Tc],
             Datapath::Auto if unsuited.is_some() => vec![Mode::Tc, Mode::Generic],
-            Datapath::Auto | Datapath::Socket => vec![Mode::Native, Mode::Generic, Mode::Tc],
+            // Generic XDP comes last, because it turns receive offloads off, and leaves some off after a stop.
+            Datapath::Auto | Datapath::Socket => vec![Mode::Native, Mode::Tc, Mode::Generic],
         };
         let mut port = Self {
             hooks,
@@ -70,6 +78,8 @@ impl PortDatapath {
             modes,
             mode: Mode::Socket,
             fallback: None,
+            refusal: XdpRefusal::default(),
+            has_idle_stub: false,
             has_old_program: false,
             retry_at: Instant::now(),
             repaired_at: None,
@@ -87,7 +97,14 @@ impl PortDatapath {
         };
         let must_stay = self.is_stuck()
             || was_running && !is_harmless && matches!(self.wanted, Datapath::Auto | Datapath::Native);
+        let would_be_native: bool = best == Mode::Native || program.is_some() && must_stay;
+        let is_repaired: bool =
+            would_be_native && self.hooks.has_tc() && !self.driver.detaches_without_reset();
         let left: Option<Mode> = match program {
+            Some(DriverProgram::Stub) | None if is_repaired && was_running => {
+                (self.has_idle_stub, self.modes) = (program.is_some(), vec![Mode::Tc]);
+                Some(Mode::Tc)
+            }
             Some(DriverProgram::Old) if must_stay => {
                 (self.has_old_program, self.modes) = (true, vec![Mode::Tc]);
                 None
@@ -96,12 +113,17 @@ impl PortDatapath {
             // Changing to native would reset the NIC; changing to tc does not.
             _ => self.hooks.left().filter(|mode| best != Mode::Tc && self.modes.contains(mode)),
         };
-        let Some(mode) = left.filter(|mode| self.hooks.attach(*mode).is_ok()) else {
+        // Earlier releases fell back to generic XDP.
+        let better: Option<Mode> =
+            (left == Some(Mode::Generic) && self.wanted == Datapath::Auto).then_some(Mode::Tc);
+        let Some(mode) = better.into_iter().chain(left).find(|mode| self.hooks.attach(*mode).is_ok()) else {
             return self.attach(None);
         };
         self.set_mode(mode);
-        self.fallback = (best == Mode::Native && mode != best)
-            .then(|| "kept from the previous daemon; stop and start ringbeatd to try native".to_owned());
+        if best == Mode::Native && mode != best {
+            self.refusal.lacks_xdp = self.driver.lacks_xdp();
+            self.fallback = Some(if self.refusal.lacks_xdp { NO_XDP } else { KEPT }.to_owned());
+        }
     }
 
     /// Follows the interface, and treats a symptom. Returns the description of a repair.
@@ -118,6 +140,7 @@ impl PortDatapath {
             Some(_) => Some(DatapathReason::SharedBefore),
         });
         let may_retry: bool = Instant::now() >= self.retry_at;
+        let is_unchecked: bool = has_new_mtu && self.driver.accepts_any_mtu();
         match self.mode {
             Mode::Socket if may_retry && !self.modes.is_empty() => self.attach(None),
             Mode::Socket => {}
@@ -129,8 +152,13 @@ impl PortDatapath {
             {
                 self.change_to_tc()
             }
-            Mode::Native if has_new_mtu && self.driver.accepts_any_mtu() => {
+            Mode::Native if is_unchecked && self.driver.detaches_without_reset() => {
                 return Some(self.repair("the MTU has changed", false));
+            }
+            // The new MTU has just reset the NIC, and it drops long frames as long as it has any program.
+            _ if is_unchecked && mtu > ONE_PAGE_MTU && (self.mode == Mode::Native || self.has_idle_stub) => {
+                self.hooks.detach_xdp();
+                return Some(self.change_without_driver("the MTU is too large for native XDP"));
             }
             _ => return self.treat(symptom?),
         }
@@ -138,7 +166,7 @@ impl PortDatapath {
     }
 
     pub(super) fn state(&self) -> DatapathState {
-        let is_in_driver: bool = self.mode == Mode::Native || self.has_old_program;
+        let is_in_driver: bool = self.mode == Mode::Native || self.has_old_program || self.has_idle_stub;
         let is_parked = self.is_stuck() || self.unsuited.is_none() && !self.driver.is_virtio();
         DatapathState {
             mode: self.mode,
@@ -150,6 +178,7 @@ impl PortDatapath {
             is_postponed: self.has_old_program || self.mode == Mode::Native && self.prefers_tc(),
             parked: Vec::from_iter((is_in_driver && is_parked).then_some(self.hooks.ifindex)),
             drops_jumbo_frames: is_in_driver && self.is_stuck(),
+            refusal: self.refusal.clone(),
             ..DatapathState::socket(self.fallback.clone())
         }
     }
@@ -189,6 +218,9 @@ impl PortDatapath {
     /// Attaches anew, if `gives_up` in a lesser mode. Replacing the program would not reach the driver.
     fn repair(&mut self, why: &str, gives_up: bool) -> String {
         let before: Mode = self.mode;
+        if before == Mode::Native && !self.driver.detaches_without_reset() {
+            return self.change_without_driver(why);
+        }
         // Better modes have failed, or would reset the NIC.
         let place: Option<usize> = self.modes.iter().position(|mode| *mode == before);
         self.modes.drain(..place.map_or(0, |at| at + usize::from(gives_up)));
@@ -199,6 +231,15 @@ impl PortDatapath {
             if self.mode == before { "attached again" } else { "changed to" },
             self.mode.name()
         )
+    }
+
+    /// Leaves native XDP without a reset of the link, even if the mode is forced: tc answers, and the stub stays.
+    fn change_without_driver(&mut self, why: &str) -> String {
+        self.has_idle_stub = self.hooks.driver_program() == Some(DriverProgram::Stub);
+        self.modes = vec![Mode::Tc];
+        self.attach(Some(format!("native: {why}")));
+        self.hooks.empty_stub();
+        format!("{why}; changed to: {}", self.mode.name())
     }
 
     /// Tries the modes in turn. `reason` says why a better one is not among them.
@@ -221,6 +262,14 @@ impl PortDatapath {
                     refusals.retain(|refusal| refusal != TAKEN);
                     refusals.push(TAKEN.to_owned());
                 }
+                Err(error) if mode == Mode::Native => {
+                    self.refusal = explain_refusal(self.hooks.ifindex, self.mtu, &error);
+                    refusals.push(match &self.refusal.remedy {
+                        _ if self.refusal.lacks_xdp => NO_XDP.to_owned(),
+                        Some(command) => format!("native: {error}; `{command}` would allow it"),
+                        None => format!("native: {error}"),
+                    });
+                }
                 Err(error) => refusals.push(format!("{}: {error}", mode.name())),
             }
         }
@@ -237,7 +286,7 @@ impl PortDatapath {
         if mode != Mode::Tc {
             self.hooks.detach_tc();
         }
-        if matches!(mode, Mode::Tc | Mode::Socket) && !self.has_old_program {
+        if matches!(mode, Mode::Tc | Mode::Socket) && !self.has_old_program && !self.has_idle_stub {
             self.hooks.detach_xdp();
         }
     }

@@ -75,6 +75,12 @@ fn interruption(
             return Some(format!("the address of {} on link {id} changes", node.name()));
         }
     }
+    // The daemon takes its address off a port that is no longer listed.
+    if let Some(port) =
+        running.own().ports().iter().find(|port| port.link == id && !new.own().ports().contains(port))
+    {
+        return Some(format!("the port {} of link {id} is changed or removed", port.interface));
+    }
     let own = new.own().address_on(at);
     let name = after.interface().filter(|name| before.interface() != Some(name))?;
     let is_same = own.ip().is_none_or(|own| interfaces.holders(own).any(|(it, _)| it.name == name));
@@ -138,6 +144,20 @@ mod tests {
             assert!(check("none", new, 0b11).expect_err(why).contains(why));
         }
         assert_eq!(check("passive", &[(0, "interface = \"eth0\"", [1, 2])], 0b01), Ok(()));
+    }
+
+    #[test]
+    fn the_port_of_the_last_link_stays() {
+        let with = |interface: &str| {
+            let text = format!(
+                "[cluster]\nname = 't'\n[[link]]\nid = 0\nnetwork = '10.0.0.0/24'\n[[node]]\nid = 2\nname = 'n2'\naddresses = ['10.0.0.2']\n\
+                 [[node]]\nid = 1\nname = 'n1'\naddresses = ['10.0.0.1']\nports = [{{ link = 0, interface = '{interface}' }}]"
+            );
+            Config::parse(&text, "t.toml", Some("n1")).expect("a good file")
+        };
+        let check = |interface| check_reload(&with("eth0"), &with(interface), &Interfaces::default(), |_| 1);
+        assert_eq!(check("eth0"), Ok(()));
+        assert!(check("eht0").expect_err("a typo").contains("the port eth0 of link 0"));
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub(super) fn has_default_route(ifindex: u32, own: Option<IpAddr>) -> bool {
 /// The empty file `shared-link-ID` in the state directory.
 ///
 /// A floating IP of the cluster configuration, or a route from DHCP or a routing daemon, appears only after the start. By then XDP
-/// is attached, and detaching it may reset the link. The file lets the next start know.
+/// is attached or the NIC is tuned, and undoing that may reset the link. The file lets the next start know.
 pub(super) struct SharedMark {
     path: PathBuf,
     /// While the file exists: when other traffic was last seen.
@@ -80,10 +80,10 @@ impl SharedMark {
         self.seen.is_some()
     }
 
-    pub(super) fn update(&mut self, is_shared: bool, has_xdp: bool) {
+    pub(super) fn update(&mut self, is_shared: bool, is_needed: bool) {
         let was_set: bool = self.is_set();
         self.seen.take_if(|at| at.elapsed() > FORGET);
-        if is_shared && (was_set || has_xdp) {
+        if is_shared && (was_set || is_needed) {
             self.seen = Some(Instant::now());
         }
         if was_set != self.is_set() {

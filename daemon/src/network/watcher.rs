@@ -1,17 +1,21 @@
 //! The network thread: updates all links whenever the kernel, the resolver or the main loop reports something.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use ringbeat_config::{Config, Datapath};
+use ringbeat_control::BondReport;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::datapath::{KernelPrograms, LinkDatapath, LinkSite};
 use super::interfaces::{InterfaceTable, Interfaces};
 use super::link::LinkSetup;
+use super::nic::{CopperPorts, IdleLimit, NicTuner, PortAddresses, TunedNic};
 use super::resolver::HostResolver;
+use super::sharing::{has_default_route, other_use};
 use super::{DatapathState, LinkBinding, Network, NetworkReload, SharedLink};
 use crate::exit::{Exit, Refusal};
 use crate::netlink::GROUPS_ADDRESS;
@@ -49,6 +53,11 @@ pub struct NetworkWatcher {
     /// The main loop's.
     wake: Wake,
     realtime: bool,
+    port_addresses: PortAddresses,
+    /// None until the datapath is chosen, which shows whether the links are in use already.
+    tuner: Option<NicTuner>,
+    idle_limit: IdleLimit,
+    copper: CopperPorts,
 }
 
 impl NetworkWatcher {
@@ -78,6 +87,10 @@ impl NetworkWatcher {
             nudge,
             wake,
             realtime: config.cluster().realtime(),
+            port_addresses: PortAddresses::default(),
+            tuner: None,
+            idle_limit: IdleLimit::default(),
+            copper: CopperPorts::default(),
         };
         match watcher.update() {
             Some(error) => Err(Refusal::new(Exit::Interface, &error)),
@@ -103,6 +116,7 @@ impl NetworkWatcher {
         for link in &mut self.links {
             link.datapath = Some(LinkDatapath::new(link.shared.id, kernel.clone(), &self.config));
         }
+        self.tuner = Some(NicTuner::new(&self.config, plane.was_running()));
         self.update();
         self.links.iter().filter(|_| wanted != Datapath::Auto).try_for_each(|link| {
             let binding = link.shared.binding();
@@ -119,6 +133,8 @@ impl NetworkWatcher {
     /// Notes why all links use sockets.
     pub fn use_sockets(&mut self, why: String) {
         self.socket_reason = Some(why);
+        // No heartbeat of a previous daemon goes on without the kernel programs.
+        self.tuner = Some(NicTuner::new(&self.config, false));
         self.update();
     }
 
@@ -152,10 +168,14 @@ impl NetworkWatcher {
         thread::sleep(SETTLE);
         self.nudge.clear();
         if self.notes.as_ref().is_none_or(Subscription::drain) {
-            match Interfaces::read() {
-                Ok(interfaces) => self.interfaces.0.store(Arc::new(interfaces)),
-                Err(error) => tracing::warn!(%error, "cannot list interfaces; links keep their current ones"),
-            }
+            self.renew_snapshot();
+        }
+    }
+
+    fn renew_snapshot(&self) {
+        match Interfaces::read() {
+            Ok(interfaces) => self.interfaces.0.store(Arc::new(interfaces)),
+            Err(error) => tracing::warn!(%error, "cannot list interfaces; links keep their current ones"),
         }
     }
 
@@ -189,6 +209,9 @@ impl NetworkWatcher {
 
     /// Updates every link. Returns an error of a socket that waiting will not mend.
     fn update(&mut self) -> Option<SocketError> {
+        if self.port_addresses.update(&self.config, &self.interfaces.snapshot()) {
+            self.renew_snapshot();
+        }
         let (interfaces, answers) = (self.interfaces.0.load_full(), self.resolver.answers().clone());
         let (mut lasting, mut lower) = (None, Vec::new());
         let services = self.config.services().iter();
@@ -203,12 +226,14 @@ impl NetworkWatcher {
             let (mut binding, error) = link.setup.update(&interfaces, &answers, &taken);
             lasting = lasting.or(error);
             binding.datapath = DatapathState::socket(self.socket_reason.clone());
+            let ports: Vec<_> =
+                link.setup.ifindexes().iter().filter_map(|ifindex| interfaces.by_index(*ifindex)).collect();
+            let own = binding.path.as_ref().map(|path| path.own);
             if let Some(datapath) = &mut link.datapath {
-                let ports: Vec<_> =
-                    link.setup.ifindexes().iter().filter_map(|it| interfaces.by_index(*it)).collect();
                 let ifindex = ports.first().map_or(0, |interface| interface.ifindex);
-                let own = binding.path.as_ref().map(|path| path.own);
-                let site = LinkSite { interfaces: &interfaces, ports: &ports, own, floating: &floating };
+                let is_tuned: bool = self.config.links()[index].tune();
+                let site =
+                    LinkSite { interfaces: &interfaces, is_tuned, ports: &ports, own, floating: &floating };
                 binding.datapath = datapath.update(&site, super::take_symptom(&link.shared));
                 // To the XDP program, the further ports of a mesh are members of the first.
                 let members = interfaces
@@ -217,9 +242,17 @@ impl NetworkWatcher {
                     .filter(|it| it.master.is_some_and(|master| datapath.is_native(master)));
                 lower
                     .extend(members.chain(ports.into_iter().skip(1)).map(|member| (member.ifindex, ifindex)));
+            } else {
+                binding.datapath.is_shared = ports.iter().any(|port| {
+                    floating.contains(&port.name)
+                        || has_default_route(port.ifindex, own)
+                        || other_use(&interfaces, port).is_some()
+                });
             }
-            binding.datapath.bond =
-                binding.interface.as_ref().and_then(|it| interfaces.bond_below(it.ifindex)).cloned();
+            binding.datapath.bond = binding
+                .interface
+                .as_ref()
+                .and_then(|bound| bond_of(&interfaces, bound.ifindex, &mut self.copper));
             if link.publish(binding) {
                 self.wake.signal();
             }
@@ -230,7 +263,35 @@ impl NetworkWatcher {
         super::temporary_routes::set(
             self.links.iter().filter_map(|link| link.setup.temporary_routes()).collect(),
         );
+        self.update_nics(&interfaces);
         lasting
+    }
+
+    /// Applies `tune` and the limit on idle states, and notes the copper ports.
+    fn update_nics(&mut self, interfaces: &Interfaces) {
+        let (mut nics, mut copper): (Vec<TunedNic>, BTreeSet<String>) = Default::default();
+        for (link, configured) in self.links.iter().zip(self.config.links()) {
+            let binding = link.shared.binding();
+            let is_shared: bool = binding.datapath.is_shared;
+            for port in link.setup.ifindexes().iter().filter_map(|ifindex| interfaces.by_index(*ifindex)) {
+                if self.copper.has(port.ifindex) {
+                    copper.insert(port.name.clone());
+                }
+                // An interface that is not configured yet would look dedicated.
+                if binding.path.is_some() {
+                    nics.push(TunedNic {
+                        ifindex: port.ifindex,
+                        is_wanted: configured.tune() && !is_shared,
+                        is_shared,
+                    });
+                }
+            }
+        }
+        self.interfaces.set_copper_links(copper);
+        if let Some(tuner) = &mut self.tuner {
+            tuner.update(&nics);
+            self.idle_limit.update(&self.config);
+        }
     }
 
     fn tell_relay(&self) {
@@ -240,6 +301,19 @@ impl NetworkWatcher {
             tracing::debug!(%error, "cannot start the relay thread; the main loop reads the links without XDP");
         }
     }
+}
+
+/// The bond below an interface. It learns of a pulled cable only when the member loses its carrier.
+fn bond_of(interfaces: &Interfaces, ifindex: u32, copper: &mut CopperPorts) -> Option<BondReport> {
+    let mut bond: BondReport = interfaces.bond_below(ifindex)?.clone();
+    let master: u32 = interfaces.all.iter().find(|interface| interface.name == bond.name)?.ifindex;
+    // A veth calls itself copper, and loses its carrier at once.
+    let mut nics =
+        interfaces.all.iter().filter(|member| member.master == Some(master) && member.kind.is_empty());
+    if nics.any(|nic| copper.has(nic.ifindex)) {
+        bond.carrier_delay = BondReport::COPPER_DELAY_MS;
+    }
+    Some(bond)
 }
 
 impl WatchedLink {

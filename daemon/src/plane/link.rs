@@ -9,6 +9,15 @@ use ringbeat_control::{BondReport, DatapathReason};
 use super::{Mode, PlaneLink};
 use crate::sockets::{BoundInterface, LinkPath, LinkSockets};
 
+/// What is known of a driver that has refused native XDP.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct XdpRefusal {
+    /// The command after which it would accept it.
+    pub remedy: Option<String>,
+    /// It has none at all.
+    pub lacks_xdp: bool,
+}
+
 /// How heartbeats of a link get to and from the wire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatapathState {
@@ -22,10 +31,14 @@ pub struct DatapathState {
     pub parked: Vec<u32>,
     /// The driver drops jumbo frames because of XDP, and refuses to detach it.
     pub drops_jumbo_frames: bool,
+    /// An interface carries other traffic, or did so recently.
+    pub is_shared: bool,
     /// The bond that the link runs over.
     pub bond: Option<BondReport>,
     /// Why not by a better mode.
     pub fallback: Option<String>,
+    /// More on that, if the driver is the reason.
+    pub refusal: XdpRefusal,
     /// Whether the tc program completes probes as they leave; else the probe thread has that done first.
     pub has_egress: bool,
     /// How often XDP was attached anew or given up, and the last reason.
@@ -40,8 +53,10 @@ impl DatapathState {
             is_postponed: false,
             parked: Vec::new(),
             drops_jumbo_frames: false,
+            is_shared: false,
             bond: None,
             fallback,
+            refusal: XdpRefusal { remedy: None, lacks_xdp: false },
             has_egress: false,
             repairs: (0, String::new()),
         }

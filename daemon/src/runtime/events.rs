@@ -5,7 +5,7 @@ use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::{Event, EventRecord, ViewReport};
-use ringbeat_core::detector::LinkTimes;
+use ringbeat_core::detector::{Detector, LinkTimes};
 use ringbeat_core::failover;
 use ringbeat_core::told::Told;
 
@@ -108,8 +108,10 @@ impl EventWriter {
         self.journal.tell(self.own_record(details, boot_ns()));
     }
 
-    pub(super) fn tell(&mut self, told: &Told, links: &[PlaneLink]) {
-        let times = links.iter().map(|link| LinkTimes {
+    pub(super) fn tell(&mut self, told: &Told, links: &[PlaneLink], detector: &Detector) {
+        let shared =
+            links.iter().filter(|link| told.slot.is_none_or(|slot| detector.shares_link(link.id, slot)));
+        let times = shared.map(|link| LinkTimes {
             link: link.id,
             interval_ns: link.interval_ns,
             deadline_ns: link.deadline_ns,

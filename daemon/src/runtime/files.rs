@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ringbeat_common::limits::LINKS_MAX;
 use ringbeat_config::{Config, Totem};
 use ringbeat_core::limits::CONFIRM_WAIT_NS;
 use ringbeat_core::membership::joint::Outgoing;
@@ -99,6 +100,7 @@ impl StateFiles {
                 own,
                 peers: peers.clone(),
                 links: times.clone(),
+                absent: absent_nodes(config),
                 daemon_stall_ns: stall_ns,
                 damping: detector::Damping::default(),
             },
@@ -145,6 +147,14 @@ fn link_times(config: &Config) -> Vec<detector::LinkTimes> {
         deadline_ns: link.kernel_deadline_ns(),
     };
     config.links().iter().map(times).collect()
+}
+
+fn absent_nodes(config: &Config) -> [u64; LINKS_MAX] {
+    let mut absent: [u64; LINKS_MAX] = [0; LINKS_MAX];
+    for (index, link) in config.links().iter().enumerate() {
+        absent[usize::from(link.id())] = config.absent_from(index);
+    }
+    absent
 }
 
 fn resources_of(config: &Config) -> Vec<ResourceConfig> {

@@ -423,6 +423,9 @@ impl LinkView {
         link.datapath.hook = if state.mode == Mode::Tc { DatapathHook::Tc } else { link.hook() };
         (link.datapath.reason, link.datapath.is_postponed) = (state.reason, state.is_postponed);
         link.datapath.bond.clone_from(&state.bond);
+        link.datapath.remedy.clone_from(&state.refusal.remedy);
+        link.datapath.is_shared = state.is_shared;
+        link.datapath.lacks_xdp = state.refusal.lacks_xdp;
         link
     }
 

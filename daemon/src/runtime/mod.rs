@@ -105,6 +105,8 @@ pub struct NodeInfo {
     pub adopted: bool,
     /// The previous daemon has handed over that this node may presume its peer down.
     pub may_presume: bool,
+    /// The previous daemon has left running a resource that runs on only one node.
+    pub is_holder: bool,
     /// Where the pins are.
     pub pins: Option<Pins>,
     /// Where resources have their cgroups, if there are any.
@@ -213,6 +215,7 @@ impl Runtime {
             store,
             recovery,
             may_presume: info.may_presume,
+            is_holder: info.is_holder,
             armed_watchdog: watchdog.left_armed(),
             handover,
         };
@@ -647,6 +650,7 @@ impl Runtime {
             (None, _) => {}
         }
         crate::network::AcceptLocal::of(&self.info.config).restore();
+        crate::network::nic::release_nics(&self.info.config);
         if boot_ns() > self.kernel.plane.lease().promised_ns()
             && let Err(error) = reserve::note_clean(&self.files.clean_note)
         {

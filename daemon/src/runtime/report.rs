@@ -43,9 +43,12 @@ const LOSS_READINGS: usize = 3;
 pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Reply {
     match request {
         Request::Status => Reply::Status(Box::new(status(runtime))),
-        Request::Link => Reply::Links(
-            links(runtime).into_iter().zip(&runtime.links.all).map(|(it, view)| view.detailed(it)).collect(),
-        ),
+        Request::Link => {
+            let views = own_links(runtime).map(|(index, _)| &runtime.links.all[index]);
+            Reply::Links(
+                links(runtime).into_iter().zip(views).map(|(link, view)| view.detailed(link)).collect(),
+            )
+        }
         Request::Peers => {
             let departing = runtime.supervisor.departing_nodes().map(|slot| name(runtime, slot));
             Reply::Peers(peers(runtime), departing.collect())
@@ -239,8 +242,9 @@ fn status(runtime: &Runtime) -> Status {
         bpf: Bpf { compiled: ringbeat_ebpf_object::KERNEL.is_some(), reason: missing.map(str::to_owned) },
         kernel: support.report(),
         realtime,
-        links_up: runtime.links.all.iter().filter(|link| link.fault.is_none()).count() as u32,
-        links_total: runtime.links.all.len() as u32,
+        links_up: own_links(runtime).filter(|(index, _)| runtime.links.all[*index].fault.is_none()).count()
+            as u32,
+        links_total: own_links(runtime).count() as u32,
         peers_up: slots.iter().filter(|slot| heard & (1 << **slot) != 0).count() as u32,
         peers_total: slots.len() as u32,
         view: view_of(runtime, runtime.supervisor.membership().installed().view),
@@ -355,6 +359,12 @@ fn gates(runtime: &Runtime) -> Vec<GateStats> {
     runtime.supervisor.gates().iter().enumerate().map(one).collect()
 }
 
+/// The links that this node is on, each with its index in the configuration.
+fn own_links(runtime: &Runtime) -> impl Iterator<Item = (usize, &ringbeat_config::Link)> {
+    let config = &runtime.info.config;
+    config.links().iter().enumerate().filter(|(index, _)| config.own().is_on(*index))
+}
+
 fn links(runtime: &Runtime) -> Vec<LinkReport> {
     let own = runtime.info.config.own();
     let one = |(index, link): (usize, &ringbeat_config::Link)| {
@@ -391,10 +401,15 @@ fn links(runtime: &Runtime) -> Vec<LinkReport> {
             drops: drops(runtime, link.id()),
             probe_lateness_us: quantiles(&runtime.kernel.book.lateness(link.id())),
             beats_skipped: runtime.kernel.book.skipped(link.id()),
-            peers: runtime.peer_slots().into_iter().map(|slot| edge(runtime, link.id(), slot)).collect(),
+            peers: runtime
+                .peer_slots()
+                .into_iter()
+                .filter(|slot| runtime.supervisor.detector().shares_link(link.id(), *slot))
+                .map(|slot| edge(runtime, link.id(), slot))
+                .collect(),
         }
     };
-    runtime.info.config.links().iter().enumerate().map(one).collect()
+    own_links(runtime).map(one).collect()
 }
 
 fn drops(runtime: &Runtime, link: u8) -> BTreeMap<String, u64> {
@@ -480,6 +495,7 @@ fn peer(runtime: &Runtime, slot: u8) -> PeerReport {
         config_version: newest.map(|there| version_of(there.config_version)),
         view: view_text(runtime, newest.map_or(View::NONE, view_of_slot)),
         links: links
+            .filter(|link| runtime.supervisor.detector().shares_link(link.id, slot))
             .map(|link| PeerLink { id: link.id, state: edge_state(&runtime.supervisor, link.id, slot) })
             .collect(),
         hears: row.map_or_else(Vec::new, |(heard, _)| ids(heard)),

@@ -119,6 +119,7 @@ impl SuccessorCheck {
             ("an [[address]]", running.services() != next.services()),
             ("this node's id", running.own().id() != next.own().id()),
             ("this node's address", running.own().addresses() != next.own().addresses()),
+            ("a port of this node", running.own().ports() != next.own().ports()),
         ];
         if let Some((what, _)) = changes.iter().find(|(_, has_changed)| *has_changed) {
             return Err(format!("{what} has changed in {}", self.path.display()));

@@ -192,12 +192,25 @@ pub fn send_segments(
 
 /// The name of an interface's driver, as `ethtool --driver` prints it.
 pub fn interface_driver(interface: &str) -> io::Result<String> {
+    driver_text(interface, 4)
+}
+
+/// The address of its device, which that command prints as `bus-info`.
+pub fn interface_bus(interface: &str) -> io::Result<String> {
+    driver_text(interface, 100)
+}
+
+fn driver_text(interface: &str, offset: usize) -> io::Result<String> {
     const ETHTOOL_GDRVINFO: u32 = 3;
-    // `struct ethtool_drvinfo`: the command, then the name.
+    // `struct ethtool_drvinfo`: the command, then texts of 32 bytes.
     let mut info = [0u8; 196];
     info[..4].copy_from_slice(&ETHTOOL_GDRVINFO.to_ne_bytes());
     ask_interface_with(interface, libc::SIOCETHTOOL, &mut info)?;
-    Ok(info[4..36].iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte)).collect())
+    Ok(info[offset..offset + 32]
+        .iter()
+        .take_while(|byte| **byte != 0)
+        .map(|byte| char::from(*byte))
+        .collect())
 }
 
 /// The flags of an interface (netdevice(7)), in the network namespace that we are in; /sys may show another one.

@@ -33,11 +33,23 @@ fn advice(link: &DetailedLinkReport) -> Option<String> {
                 .to_owned(),
         );
     }
-    (link.fallback.is_some() && !link.forced).then(|| {
-        format!(
-            "use a NIC and kernel with native XDP, or accept this with datapath = \"{hook}\" in ringbeat.toml"
-        )
-    })
+    // tc is the best hook for such a NIC.
+    let is_best: bool = link.datapath.lacks_xdp && hook == DatapathHook::Tc;
+    if link.fallback.is_none() || is_best {
+        return None;
+    }
+    let accept: String = format!("accept this with datapath = \"{hook}\" in ringbeat.toml");
+    match &link.datapath.remedy {
+        Some(command) => Some(format!("stop ringbeatd, run `{command}`, and start it; or {accept}")),
+        None if link.forced && hook != DatapathHook::Tc => None,
+        None if link.forced => Some("stop ringbeatd and start it again; that may reset the NIC".to_owned()),
+        None if hook == DatapathHook::Socket => {
+            Some(format!("use an Ethernet interface and a kernel that runs the BPF programs, or {accept}"))
+        }
+        None => Some(format!(
+            "stop and start ringbeatd to try native XDP again, which may reset the NIC; or {accept}"
+        )),
+    }
 }
 
 /// A bond's failover is harmless if another link is independent of that bond, or if one link's timeout covers it.
@@ -56,7 +68,13 @@ fn slow_bond(links: &[DetailedLinkReport]) -> Option<Finding> {
         let found = format!(
             "{bond}, but the heartbeat timeout is {timeout_ms} ms: a pulled cable can move resources"
         );
-        let mut advice = "shorten the bond's monitor interval, or add a link outside the bond".to_owned();
+        let is_carrier_late: bool = bond.arp_interval == 0 && f64::from(bond.carrier_delay) >= timeout_ms;
+        let change: &str = if is_carrier_late {
+            "replace the bond's miimon with a short arp_interval"
+        } else {
+            "shorten the bond's monitor interval"
+        };
+        let mut advice: String = format!("{change}, or add a link outside the bond");
         if bond.timeout_ms() <= ringbeat_common::limits::LEASE_MAX_NS / 1_000_000 {
             advice +=
                 &format!(", or set interval_us = {} and count = 5 in [[link]]", bond.timeout_ms() * 200);

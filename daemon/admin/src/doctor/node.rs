@@ -32,6 +32,7 @@ pub struct NodeCheck {
     recent: Vec<EventRecord>,
     log: EventLogReport,
     host: Vec<Finding>,
+    witnesses: Vec<String>,
 }
 
 impl NodeCheck {
@@ -49,6 +50,13 @@ impl NodeCheck {
         // An older daemon has no log.
         Ok(Self {
             log: client.ask(Request::EventLog).unwrap_or_default(),
+            witnesses: client
+                .quorum()
+                .into_iter()
+                .flat_map(|quorum| quorum.nodes)
+                .filter(|node| node.witness)
+                .map(|node| node.name)
+                .collect(),
             host: super::host::host_findings(),
             ..check
         })
@@ -64,7 +72,15 @@ impl NodeCheck {
     ) -> Self {
         let now = Timestamp::from_millisecond(wall_ms).unwrap_or_default();
         recent.retain(|event| event.link.is_some() && now.duration_since(time_of(event)) < EVENT_AGE_MAX);
-        Self { status, links, stats, recent, log: EventLogReport::default(), host: Vec::new() }
+        Self {
+            status,
+            links,
+            stats,
+            recent,
+            log: EventLogReport::default(),
+            host: Vec::new(),
+            witnesses: Vec::new(),
+        }
     }
 
     /// The problems of this node, and one entry with its settings.
@@ -74,15 +90,7 @@ impl NodeCheck {
             self.check_link(before, link, &mut findings);
             findings.extend(self.past_outages(link));
         }
-        if self.links[1].len() == 1 {
-            let found = "there is only one heartbeat link, so one cable or switch can split the cluster";
-            findings.push(Finding::new(
-                "links",
-                Health::Warning,
-                found,
-                "add a second [[link]] on a separate network",
-            ));
-        }
+        findings.extend(self.redundancy());
         findings.extend(super::datapath::problems(&self.links[1]));
         findings.extend(self.host.iter().cloned());
         findings.extend(self.stalls());
@@ -102,6 +110,28 @@ impl NodeCheck {
         };
         findings.extend(self.status.warnings.iter().map(warning));
         findings
+    }
+
+    /// A witness needs no second link, because its loss alone costs no quorum.
+    fn redundancy(&self) -> Option<Finding> {
+        let links: &[DetailedLinkReport] = &self.links[1];
+        if self.witnesses.contains(&self.status.node_name) {
+            return (links.len() == 1)
+                .then(|| Finding::good("links", "one link, which is enough for a witness"));
+        }
+        let peers = || links.iter().flat_map(|link| &link.peers).map(|peer| &peer.name);
+        let has_one_link = |name: &&String| {
+            !self.witnesses.contains(name) && peers().filter(|peer| peer == name).count() == 1
+        };
+        let exposed: Vec<&str> = peers().filter(has_one_link).map(String::as_str).collect();
+        let scope: String = match links.len() {
+            1 => String::new(),
+            _ if exposed.is_empty() => return None,
+            _ => format!(" to {}", exposed.join(", ")),
+        };
+        let found: String =
+            format!("there is only one heartbeat link{scope}, so one cable or switch can split the cluster");
+        Some(Finding::new("links", Health::Warning, found, "add a second [[link]] on a separate network"))
     }
 
     /// What should be equal on all nodes, though members may differ in it.

@@ -1,5 +1,7 @@
 //! Joins the checks that all members have made of themselves.
 
+use std::collections::BTreeMap;
+
 use ringbeat_control::InspectionReport;
 
 use super::node::{NodeCheck, SETTINGS};
@@ -46,13 +48,19 @@ fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) ->
     }
     let checked =
         grouped.iter().filter(|(it, _)| it.check == SETTINGS).map(|(_, nodes)| nodes.len()).sum::<usize>();
+    let differ: bool = settings_differ(
+        grouped
+            .iter()
+            .filter(|(finding, _)| finding.check == SETTINGS)
+            .map(|(finding, _)| finding.found.as_str()),
+    );
     let on_nodes = |(finding, mut nodes): (Finding, Vec<String>)| {
         nodes.sort();
         Finding { found: format!("on {}: {}", nodes.join(", "), finding.found), ..finding }
     };
     let (settings, mut findings): (Vec<_>, Vec<_>) =
         grouped.into_iter().map(on_nodes).partition(|it| it.check == SETTINGS);
-    if settings.len() > 1 {
+    if differ {
         let found: Vec<String> = settings.into_iter().map(|it| it.found).collect();
         let advice = "finish the upgrade, or copy the same ringbeat.toml to all nodes and run `ringbeat reload` on each";
         findings.push(Finding::new(
@@ -76,11 +84,33 @@ fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) ->
     findings
 }
 
+/// Each text has the node's general settings, and then those of the links that it is on.
+fn settings_differ<'t>(texts: impl Iterator<Item = &'t str>) -> bool {
+    let mut seen: BTreeMap<&str, &str> = BTreeMap::new();
+    for part in texts.flat_map(|text| text.split(", link ")) {
+        let (link, value) = part.split_once(": ").unwrap_or(("", part));
+        if *seen.entry(link).or_insert(value) != value {
+            return true;
+        }
+    }
+    false
+}
+
 #[cfg(test)]
 mod tests {
     use ringbeat_control::FindingReport;
 
     use super::*;
+
+    #[test]
+    fn a_node_on_fewer_links_does_not_differ() {
+        let differs = |other| settings_differ(["R 1, link_mode rr, link 0: 4, link 1: 5", other].into_iter());
+        assert_eq!(
+            ["R 1, link_mode rr, link 1: 5", "R 1, link_mode rr, link 1: 4", "R 2, link_mode rr"]
+                .map(differs),
+            [false, true, true]
+        );
+    }
 
     #[test]
     fn equal_findings_are_joined_and_different_settings_are_reported() {

@@ -251,7 +251,8 @@ fn reported_links(snapshot: &ClusterSnapshot, facts: &StandbyFacts, list: &mut P
     let ends = |one: &String, other: &String| {
         if one == other { one.clone() } else { format!("{} - {}", one.min(other), one.max(other)) }
     };
-    for link in snapshot.links.iter().map(|link| link.id) {
+    // The snapshot lists only the links that this node is on.
+    for link in 0..ringbeat_common::limits::LINKS_MAX as u8 {
         let reports = || facts.host_faults.iter().map(|(node, faults)| (node, &faults.network));
         let down: Vec<&String> = reports()
             .filter(|(node, faults)| *node != own && faults.down.contains(&link))

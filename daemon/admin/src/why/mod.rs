@@ -108,6 +108,13 @@ fn evidence(events: &[EventRecord], install: usize, node: &str) -> Option<usize>
     alone
         .or_else(|| before.filter(|at| shows_absence(&events[*at], node)).last())
         .or_else(|| after.find(|at| shows_absence(&events[*at], node) && !is_silenced(*at)))
+        .or_else(|| lost_link(events, install))
+}
+
+/// The loss of an own link right before a membership. A peer that is on no other link is not reported as silent then.
+fn lost_link(events: &[EventRecord], install: usize) -> Option<usize> {
+    let is_recent = |at: &usize| elapsed_ms(&events[*at], &events[install]) < EVIDENCE_DELAY_MAX_MS;
+    (0..install).rev().take_while(is_recent).find(|at| events[*at].details == Event::OwnLinkDown)
 }
 
 fn dispatches_fencing(record: &EventRecord, node: &str) -> bool {

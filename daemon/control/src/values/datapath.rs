@@ -68,6 +68,15 @@ pub struct DatapathReport {
     pub is_postponed: bool,
     /// The bond that the link runs over.
     pub bond: Option<BondReport>,
+    /// The command after which the driver would accept native XDP, if it has refused it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+    /// The driver has no native XDP at all.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_xdp: bool,
+    /// The interface carries other traffic, or did so recently.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
 }
 
 /// Where heartbeats are answered.
@@ -147,14 +156,20 @@ pub struct BondReport {
     pub arp_interval: u32,
     /// ARP checks that may fail; 0 if the kernel does not report it, and allows 2.
     pub arp_missed_max: u32,
+    /// From a pulled cable to the lost carrier, in ms: [`BondReport::COPPER_DELAY_MS`] if a member is a copper port.
+    pub carrier_delay: u32,
 }
 
 impl BondReport {
+    /// `maxwait_timer` of a 1000BASE-T master (IEEE 802.3, clause 40), in ms.
+    pub const COPPER_DELAY_MS: u32 = 750;
+
     /// The longest time for which the bond uses a dead member, in ms.
     pub fn failover_ms(&self) -> u64 {
         let missed = if self.arp_missed_max == 0 { 2 } else { u64::from(self.arp_missed_max) };
         match u64::from(self.arp_interval) {
-            0 => u64::from(self.miimon) + u64::from(self.downdelay),
+            0 if self.miimon == 0 => u64::from(self.downdelay),
+            0 => u64::from(self.carrier_delay) + u64::from(self.miimon) + u64::from(self.downdelay),
             // The kernel allows half an interval more, and acts at the next check.
             interval => interval.saturating_mul(missed + 2),
         }
@@ -170,6 +185,11 @@ impl std::fmt::Display for BondReport {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "bond {} needs up to {} ms to fail over ", self.name, self.failover_ms())?;
         match self.arp_interval {
+            0 if self.carrier_delay != 0 => write!(
+                out,
+                "(miimon {}, downdelay {}, and {} ms until a copper port loses its carrier)",
+                self.miimon, self.downdelay, self.carrier_delay
+            ),
             0 => write!(out, "(miimon {}, downdelay {})", self.miimon, self.downdelay),
             interval => write!(out, "(arp_interval {interval})"),
         }

@@ -135,6 +135,8 @@ pub struct Config {
     pub peers: Vec<u8>,
     /// The links in use.
     pub links: Vec<LinkTimes>,
+    /// By link id: the slots of the nodes that are not on it, which may include the own one.
+    pub absent: [u64; LINKS_MAX],
     /// A daemon that has not run for this long has failed.
     pub daemon_stall_ns: u64,
     /// How flaps are damped.
@@ -213,6 +215,25 @@ struct OwnLink {
     up: bool,
     /// When it was seen to be so.
     since_ns: u64,
+    /// The slots of the peers that it does not lead to: all, if this node is not on it.
+    unwired: u64,
+}
+
+impl OwnLink {
+    /// Whether this node is on it.
+    const fn is_used(&self) -> bool {
+        self.unwired != u64::MAX
+    }
+
+    /// Whether this node and the peer are both on it.
+    const fn is_shared_with(&self, slot: u8) -> bool {
+        self.unwired >> (slot & 63) & 1 == 0
+    }
+
+    /// Whether the peer's silence on it is evidence against the peer.
+    const fn reaches(&self, slot: u8) -> bool {
+        self.up && self.is_shared_with(slot)
+    }
 }
 
 impl Detector {
@@ -229,7 +250,10 @@ impl Detector {
             let known = links.iter().any(|link| link.times.link == times.link);
             if usize::from(times.link) < LINKS_MAX && !known {
                 let damping_ns = config.damping.base_ns(times);
-                links.push(OwnLink { times: *times, damping_ns, up: true, since_ns: 0 });
+                let absent: u64 = config.absent[usize::from(times.link)];
+                let is_on_it: bool = absent >> (config.own & 63) & 1 == 0;
+                let unwired: u64 = if is_on_it { absent } else { u64::MAX };
+                links.push(OwnLink { times: *times, damping_ns, up: is_on_it, since_ns: 0, unwired });
             }
         }
         let mut peers = vec![None; NODES_MAX];
@@ -277,7 +301,8 @@ impl Detector {
     /// What is known of a peer; `Unknown` for a slot that is none.
     pub fn peer_state(&self, slot: u8) -> PeerState {
         let peer = self.peers.get(usize::from(slot)).and_then(Option::as_ref);
-        peer.map_or(PeerState::Unknown, |peer| peer.state(self.is_alone()))
+        let is_cut_off: bool = !self.links.iter().any(|link| link.reaches(slot));
+        peer.map_or(PeerState::Unknown, |peer| peer.state(is_cut_off))
     }
 
     /// The peer's accepted incarnation, as it was handed over; none before.
@@ -318,6 +343,11 @@ impl Detector {
         heard.fold(0, |set, link| set | 1u8.checked_shl(u32::from(link.times.link)).unwrap_or(0))
     }
 
+    /// Whether this node and a peer are both on a link.
+    pub fn shares_link(&self, link: u8, slot: u8) -> bool {
+        self.link_at(link).is_some_and(|at| self.links[at].is_shared_with(slot))
+    }
+
     /// Whether all own links are down.
     pub fn is_alone(&self) -> bool {
         self.links.iter().all(|link| !link.up)
@@ -350,7 +380,10 @@ impl Detector {
 
     fn own_link(&mut self, link: u8, up: bool, stamp_ns: u64, now_ns: u64) {
         let Some(at) = self.link_at(link) else { return };
-        if self.links[at].up == up || self.book.mutation == Mutation::OwnLinkIgnored {
+        if self.links[at].up == up
+            || !self.links[at].is_used()
+            || self.book.mutation == Mutation::OwnLinkIgnored
+        {
             return;
         }
         let was_alone = self.is_alone();

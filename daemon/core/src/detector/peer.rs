@@ -1,7 +1,7 @@
 //! A peer: its edges and its daemon, and when what is told of it.
 //!
 //! Between two inputs these hold: a peer with an edge that counts as up is up itself (or told gone); a peer that is up has
-//! an edge that is heard, or a deadline for its silence, or this node is alone.
+//! an edge that is heard, or a deadline for its silence, or no link to it is up.
 
 use ringbeat_common::event::Event;
 use ringbeat_common::watch::state;
@@ -233,7 +233,7 @@ impl Peer {
         if self.life == Life::Up
             && !self.is_heard()
             && !self.is_in_blip
-            && let Some(at) = links.iter().position(|link| link.up)
+            && let Some(at) = links.iter().position(|link| link.reaches(self.slot))
         {
             self.fall(at, now_ns, links, book);
         }
@@ -414,7 +414,8 @@ impl Peer {
     /// the others it said before; and the next own link to be lost may be the last one.
     fn watch_silence(&mut self, now_ns: u64, links: &[OwnLink], book: &mut Book) {
         let timer = Timer::Silence { slot: self.slot };
-        let left = links.iter().filter(|link| link.up).map(|link| link.times.deadline_ns).max();
+        let left =
+            links.iter().filter(|link| link.reaches(self.slot)).map(|link| link.times.deadline_ns).max();
         match left {
             Some(deadline_ns) if self.life == Life::Up && !self.is_heard() => {
                 if !book.timers.is_set(timer) {

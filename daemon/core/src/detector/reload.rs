@@ -11,8 +11,9 @@ impl Detector {
         let Self { mut links, peers, .. } = Self::new(config);
         let before: Vec<Option<usize>> = links.iter().map(|link| self.link_at(link.times.link)).collect();
         for (link, old) in links.iter_mut().zip(&before) {
-            (link.up, link.since_ns) =
-                old.map_or((true, now_ns), |at| (self.links[at].up, self.links[at].since_ns));
+            // A link that this node joins or leaves counts as a new one.
+            let kept = old.map(|at| self.links[at]).filter(|old| old.is_used() && link.is_used());
+            (link.up, link.since_ns) = kept.map_or((link.up, now_ns), |old| (old.up, old.since_ns));
         }
         (self.book.daemon_stall_ns, self.book.damping) = (config.daemon_stall_ns, config.damping);
         self.links = links;

@@ -26,6 +26,7 @@ impl Bench {
             own: 0,
             peers: vec![0, 1, 2, 200],
             links: vec![link(0), link(1), link(1), link(8)],
+            absent: [0; 8],
             daemon_stall_ns: 1000 * MS,
             damping: Damping::default(),
         };
@@ -373,6 +374,7 @@ fn a_reload_keeps_the_state_and_timers_of_what_stays() {
         own: 0,
         peers: vec![1, 3],
         links: vec![link(1), link(2), link(0)],
+        absent: [0; 8],
         daemon_stall_ns,
         damping,
     };
@@ -387,4 +389,26 @@ fn a_reload_keeps_the_state_and_timers_of_what_stays() {
         (320 * MS, vec!["-1".to_owned(), "peer_down 1 1".to_owned()]),
         "its last link has gone"
     );
+}
+
+#[test]
+fn a_peer_whose_only_link_is_down_here_is_not_accused() {
+    let mut bench = Bench::new();
+    let link = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS };
+    let (links, absent) = (vec![link(0), link(1)], [0, 0b100, 0, 0, 0, 0, 0, 0]);
+    let config = Config {
+        own: 0,
+        peers: vec![1, 2],
+        links,
+        absent,
+        daemon_stall_ns: 1000 * MS,
+        damping: Damping::default(),
+    };
+    bench.detector.reconfigure(&config, 0);
+    let heard = Event { stamp_ns: MS, cell: 2, to: WATCHED | HEARD, incarnation: LIFE, ..Event::default() };
+    bench.detector.handle(Input::Cell(heard), MS);
+    assert_eq!(bench.detector.peer_state(2), PeerState::Up);
+    bench.detector.handle(Input::OwnLink { link: 0, up: false, stamp_ns: 2 * MS }, 2 * MS);
+    assert_eq!((bench.detector.next_timeout(), bench.detector.peer_state(2)), (None, PeerState::Unknown));
+    assert_eq!([1, 2].map(|slot| bench.detector.shares_link(1, slot)), [true, false]);
 }

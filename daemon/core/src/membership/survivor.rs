@@ -98,6 +98,12 @@ impl Membership {
         !self.has_presumed_peer_down() || self.is_idle()
     }
 
+    /// The previous daemon has left running a resource that runs on only one node.
+    pub fn resume_serving(&mut self) {
+        self.survivor.is_holder = Some(true);
+        self.say_whether_serving();
+    }
+
     fn is_idle(&self) -> bool {
         self.survivor.is_holder == Some(false) && self.own_row().holds == 0
     }

@@ -75,6 +75,8 @@ pub struct RestartState {
     pub controller: SavedController,
     /// Counts like `failover`: with availability first, this node may go on without its peer.
     pub may_presume: bool,
+    /// Counts like `failover`: a resource that runs on only one node runs here.
+    pub is_holder: bool,
     /// Counts like `failover`: the version of the last committed configuration.
     pub committed: Option<Place>,
 }

@@ -119,11 +119,13 @@ pub enum RuntimeFile {
     Agents,
     /// The claim and the locks of `cluster takeover`.
     Takeover,
+    /// The settings of tuned NICs that have to be restored.
+    Tuning,
 }
 
 impl RuntimeFile {
     /// Every file.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Lock,
         Self::Clean,
         Self::AcceptLocal,
@@ -136,6 +138,7 @@ impl RuntimeFile {
         Self::Starts,
         Self::Agents,
         Self::Takeover,
+        Self::Tuning,
     ];
 
     /// Its path for the daemon with this control socket.
@@ -153,6 +156,7 @@ impl RuntimeFile {
             Self::Starts => "starts",
             Self::Agents => "agents",
             Self::Takeover => "takeover",
+            Self::Tuning => "tuning",
         })
     }
 }

@@ -185,6 +185,9 @@ fn set_nodelist(store: &mut KeyStore, config: &Config) {
         store.set(key("nodeid"), node.nodeid());
         store.set(key("quorum_votes"), u32::from(node.votes()));
         for (link, address) in config.links().iter().zip(node.addresses()) {
+            if *address == ringbeat_config::NodeAddress::Absent {
+                continue;
+            }
             store.set(key(&format!("ring{}_addr", link.id())), address.to_string().as_str());
         }
         if node == config.own() {

@@ -48,9 +48,9 @@ pub(super) fn clear(store: &mut KeyStore, key: &str) -> Result<(), CsError> {
 /// Updates the state of each link to each peer, and counts its changes.
 pub(super) fn set_connected(store: &mut KeyStore, cluster: &Cluster) {
     for node in cluster.nodes().filter(|node| *node != cluster.own()) {
-        for link in cluster.config.links() {
-            let key = |name: &str| format!("stats.knet.node{}.link{}.{name}", node.nodeid(), link.id());
-            let is_connected = cluster.is_connected(node.slot(), link.id());
+        for link in cluster.links_to(node) {
+            let key = |name: &str| format!("stats.knet.node{}.link{link}.{name}", node.nodeid());
+            let is_connected = cluster.is_connected(node.slot(), link);
             let was_connected = store.get(&key("connected")) == Some(&true.into());
             for (name, state) in [("up_count", true), ("down_count", false)] {
                 let step = i32::from(is_connected == state && was_connected != state);

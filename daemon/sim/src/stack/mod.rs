@@ -7,6 +7,7 @@ mod engine_change;
 mod gateways;
 mod grace;
 mod holds;
+mod layouts;
 mod migrations;
 mod mutants;
 mod operations;

@@ -75,6 +75,8 @@ impl World {
         }
         let is_up: bool = self.has_service_carrier(slot);
         self.daemon(slot).failover.controller_mut().check_interfaces(|_, _| is_up, now_ns);
+        // The model's carriers go at once.
+        self.daemon(slot).failover.controller_mut().check_cables(|_, _| None, now_ns);
         self.daemon(slot).failover.handle(NodeInput::Tick, now_ns);
         self.drain_controller(slot);
         let next_ns = self.daemon(slot).failover.next_timeout().unwrap_or(u64::MAX);

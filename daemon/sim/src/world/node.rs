@@ -193,6 +193,7 @@ pub(crate) fn startup() -> Startup {
         store: StoreRole::default(),
         recovery: RecoveryMark::default(),
         may_presume: false,
+        is_holder: false,
         armed_watchdog: None,
         handover: None,
     }
@@ -262,6 +263,7 @@ pub(crate) fn supervisor_config(
             own,
             peers: peers.clone(),
             links: links.clone(),
+            absent: plan.absent,
             daemon_stall_ns: STALL_NS,
             damping: DAMPING,
         },
@@ -410,6 +412,7 @@ impl World {
             recovery: disk.recovery,
             armed_watchdog,
             may_presume: found == Found::Handover && machine.saved.may_presume,
+            is_holder: found == Found::Handover && machine.saved.is_holder,
             handover: (found == Found::Handover).then(|| Handover {
                 standing: Some(self.nodes[usize::from(slot)].membership().quorum().own().standing),
                 ..kernel.adopt(now_ns)

@@ -155,6 +155,8 @@ pub(crate) struct Plan {
     pub(crate) lasting: Option<u64>,
     /// Two nodes that do not reach each other on link 1.
     pub(crate) broken_path: Option<(u8, u8)>,
+    /// By link: the nodes that are not on it.
+    pub(crate) absent: [u64; 8],
     /// Votes that take the place of the others, while all goes on.
     pub(crate) next: Option<Vec<u8>>,
     /// The rule that comes with them.

@@ -22,6 +22,11 @@ impl Wires {
         if let Some((one, other)) = plan.broken_path {
             wires.one(1, one, 1 << other);
         }
+        for link in 0..links {
+            for slot in ringbeat_core::slots::bits(plan.absent[link]) {
+                wires.part(link, 1 << slot);
+            }
+        }
         for fault in in_force {
             match plan.faults[*fault].2 {
                 Fault::Oneway(from, to) => (0..links).for_each(|link| wires.one(link, from, 1 << to)),

@@ -256,6 +256,12 @@ impl Controller {
         }
     }
 
+    /// To be called before [`ControllerInput::Tick`] too. `received` counts the packets that the interface for an address has
+    /// received, if that is a copper port with heartbeats. It is asked only right after the loss of the only peer.
+    pub fn check_cables(&mut self, received: impl FnMut(IpAddr, &str) -> Option<u64>, now_ns: u64) {
+        self.notifications.check_cables(&self.machine, received, now_ns);
+    }
+
     fn tick(&mut self, now_ns: u64) {
         self.run_operations();
         self.run_ledger();
@@ -340,6 +346,11 @@ impl Controller {
         }
         self.survival.enter(view, protocol);
         self.notifications.enter(status);
+        self.notifications.cable.enter(
+            view.members.count_ones() == 1,
+            self.presumption.may_presume,
+            self.now_ns,
+        );
         self.devices.power_off.timeout_ns = status.timeout_ns;
         // A recovery changes the view at once, and the fencing is then dispatched again.
         bits(self.survival.vouched).for_each(|slot| self.devices.fencer.vouch(slot, view));

@@ -160,8 +160,8 @@ impl Controller {
 
     /// Takes what the previous daemon has saved. It comes last, because it adds to the resources that were found.
     fn restore_saved(&mut self, saved: RestartState, now_ns: u64) {
-        // The store takes the committed version.
-        let RestartState { mut running, mut checks, failover, controller, may_presume, committed: _ } = saved;
+        // The store takes the committed version, and the supervisor whether this node is a holder.
+        let RestartState { mut running, mut checks, failover, controller, may_presume, .. } = saved;
         let SavedController { mut devices, mut providers, failed_scripts } = controller;
         self.presumption.restore(may_presume);
         if running.is_active {
@@ -276,6 +276,7 @@ impl Controller {
             },
             committed: ledger.version().map(|Version { view, index }| Place { view, index }),
             may_presume: presumption.may_presume,
+            is_holder: machine.member().is_holder(),
         }
     }
 

@@ -87,6 +87,8 @@ pub struct Startup {
     pub recovery: membership::RecoveryMark,
     /// See [`RestartState::may_presume`](crate::node::restart::RestartState::may_presume).
     pub may_presume: bool,
+    /// See [`RestartState::is_holder`](crate::node::restart::RestartState::is_holder).
+    pub is_holder: bool,
     /// The watchdog was left armed with this timeout in seconds, and whether it is the configured device.
     pub armed_watchdog: Option<(u32, bool)>,
     /// Present in a graceful restart.

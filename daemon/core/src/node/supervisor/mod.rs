@@ -161,6 +161,10 @@ impl Supervisor {
         if supervisor.config.previous.is_some() {
             supervisor.apply_timing(kernel);
         }
+        if startup.is_holder {
+            // Peers choose by the first row, which is out before the controller has said this.
+            supervisor.membership.resume_serving();
+        }
         // First, or a sole survivor would give up its view in a graceful restart.
         let stored = membership::Input::Stored(startup.store, startup.recovery, startup.may_presume);
         supervisor.update_views(stored, kernel, now_ns);

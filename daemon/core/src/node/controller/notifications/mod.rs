@@ -1,5 +1,6 @@
 //! `[[notify]]` on this node: what the scripts of each resource have been told, and which one runs next.
 
+mod cable;
 mod late;
 mod queue;
 mod state;
@@ -8,6 +9,7 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::cable::CableCheck;
 use self::late::{MasterRuns, is_late_elsewhere};
 use self::queue::Queue;
 use self::state::Observation;
@@ -63,6 +65,7 @@ pub struct Notifications {
     /// The resources with a script that has failed since their last change of state.
     pub(super) failed: BTreeSet<String>,
     master_runs: MasterRuns,
+    pub(super) cable: CableCheck,
     /// The last [`ViewStatus::gaps`].
     gaps: u32,
     /// When this node will have been without quorum, or behind a shut gate, for long enough, in ns.
@@ -161,6 +164,24 @@ impl Notifications {
         }
     }
 
+    /// See [`Controller::check_cables`](super::Controller::check_cables).
+    pub(super) fn check_cables(
+        &mut self,
+        machine: &Failover,
+        mut received: impl FnMut(IpAddr, &str) -> Option<u64>,
+        now_ns: u64,
+    ) {
+        let count = |(name, watched): (&String, &Watched)| {
+            let resources =
+                watched.members.iter().filter_map(|key| machine.member().definition(&key.resource));
+            let addresses = resources.filter(|(resource, _)| resource.kind == Some(Kind::Address));
+            let places = addresses.flat_map(|(resource, _)| place_of(&resource));
+            let counts = places.filter_map(|(address, interface)| received(address.addr(), &interface));
+            Some((name.clone(), counts.reduce(u64::wrapping_add)?))
+        };
+        self.cable.count(|| self.watched.iter().filter_map(count).collect(), now_ns);
+    }
+
     /// Queues the scripts of states that have changed.
     pub(super) fn update(&mut self, facts: &NodeFacts<'_>) {
         let changed = self.watched.iter().filter_map(|(name, watched)| {
@@ -206,11 +227,16 @@ impl Notifications {
     /// The scripts that may begin now.
     pub(super) fn start(&mut self) -> impl Iterator<Item = (NotifyState, NotifyScript)> {
         self.queues.retain(|_, queue| !queue.is_idle());
-        self.queues.values_mut().filter_map(Queue::start).inspect(|(state, script)| {
-            if *state == NotifyState::Master {
-                self.master_runs.begin(&script.resource);
-            }
-        })
+        let may_start = |(resource, queue): &(&String, &mut Queue)| {
+            !(queue.is_master_next() && self.cable.is_in_doubt(resource))
+        };
+        self.queues.iter_mut().filter(may_start).filter_map(|(_, queue)| queue.start()).inspect(
+            |(state, script)| {
+                if *state == NotifyState::Master {
+                    self.master_runs.begin(&script.resource);
+                }
+            },
+        )
     }
 
     /// How the scripts for MASTER of these resources stand.
@@ -247,7 +273,7 @@ impl Notifications {
     pub(super) fn next_timeout(&self, now_ns: u64) -> Option<u64> {
         let backup = self.backup_at_ns.filter(|at_ns| *at_ns > now_ns && !self.watched.is_empty());
         let release = self.release_at_ns.map(|at_ns| if self.is_idle() { now_ns } else { at_ns });
-        release.into_iter().chain(backup).min()
+        release.into_iter().chain(backup).chain(self.cable.next_timeout(now_ns)).min()
     }
 
     /// Queues some of a resource's scripts with its current state. An outdated state is queued again for all of them.

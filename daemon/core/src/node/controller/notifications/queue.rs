@@ -35,6 +35,10 @@ impl Queue {
         }
     }
 
+    pub(super) fn is_master_next(&self) -> bool {
+        self.waiting.front().is_some_and(|(state, _)| *state == NotifyState::Master)
+    }
+
     /// The next script, unless one is running.
     pub(super) fn start(&mut self) -> Option<(NotifyState, NotifyScript)> {
         let (state, scripts) = self.waiting.front_mut().filter(|_| !self.is_running)?;

@@ -1,0 +1,104 @@
+//! `ringbeatd --list-ports`: this node's Ethernet interfaces, whether they are free, and the settings that add latency.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use ringbeat_admin::ports::{HostPorts, PortFacts};
+
+use super::super::interface::Interface;
+use super::super::interfaces::Interfaces;
+use super::interrupts::{InterruptTable, device_directory};
+use crate::carrier::{self, NO_CARRIER};
+use crate::netlink::{Ethtool, Netlink, NetlinkError};
+use crate::sys::socket::{interface_bus, interface_driver};
+
+/// A port that sends more than so many packets in this time has a user. IPv6 and LLDP send fewer.
+const TRAFFIC_WATCH: Duration = Duration::from_millis(250);
+const QUIET_PACKETS_MAX: u64 = 2;
+
+/// Changes nothing.
+pub(crate) fn list_ports() -> Result<HostPorts, NetlinkError> {
+    let interfaces: Interfaces = Interfaces::read()?;
+    let (mut ethtool, interrupts) = (Ethtool::open().ok(), InterruptTable::read());
+    let mut ports: Vec<PortFacts> = Vec::new();
+    for interface in interfaces.all.iter().filter(|interface| interface.is_ethernet && !interface.is_local) {
+        let Interface { name, ifindex, .. } = interface;
+        let fault: Option<&str> = carrier::fault(name);
+        let members = interfaces.all.iter().filter(|other| other.master == Some(*ifindex));
+        let parent: Option<&Interface> = interface.parent.and_then(|parent| interfaces.by_index(parent));
+        let mut port = PortFacts {
+            name: name.clone(),
+            driver: interface_driver(name).unwrap_or_default(),
+            bus: interface_bus(name).unwrap_or_default(),
+            lower: members.chain(parent).map(|lower| lower.name.clone()).collect(),
+            is_unused: has_no_user(&interfaces, interface),
+            is_up: fault.is_none_or(|fault| fault == NO_CARRIER),
+            has_carrier: fault.is_none(),
+            ..PortFacts::default()
+        };
+        // Software devices make their speed and port type up.
+        if let Some(ethtool) = ethtool.as_mut().filter(|_| interface.kind.is_empty()) {
+            let speed: Option<(u32, bool)> = ethtool.speed(*ifindex);
+            port.is_copper = ethtool.is_copper(*ifindex);
+            (port.speed, port.is_half_duplex) =
+                (speed.map(|speed| speed.0), speed.is_some_and(|speed| speed.1));
+            port.moderation = ethtool.moderation(*ifindex);
+            port.energy_saving = ethtool.energy_saving(*ifindex);
+            port.interrupt = interrupts.busiest_of(name, *ifindex);
+        }
+        ports.push(port);
+    }
+    exclude_senders(&mut ports);
+    Ok(HostPorts { ports, idle: super::idle::deepest_state() })
+}
+
+/// A veth counts as a port, because containers and test beds get their NICs that way.
+fn has_no_user(interfaces: &Interfaces, port: &Interface) -> bool {
+    let is_stacked: bool = !matches!(port.kind.as_str(), "" | "veth")
+        || port.master.is_some()
+        || interfaces.all.iter().any(|other| other.parent == Some(port.ifindex));
+    let is_automatic = |address: &ipnet::IpNet| matches!(address, ipnet::IpNet::V6(net) if net.addr().is_unicast_link_local());
+    let has_address: bool = interfaces
+        .addresses
+        .iter()
+        .any(|(address, ifindex)| *ifindex == port.ifindex && !is_automatic(address));
+    if is_stacked || has_address || port.is_tapped {
+        return false;
+    }
+    let directory = device_directory(&port.name, port.ifindex);
+    let is_wireless: bool = directory.as_ref().is_some_and(|directory| directory.join("wireless").exists());
+    let has_functions = |directory: &Path| {
+        fs::read_to_string(directory.join("device/sriov_numvfs")).is_ok_and(|count| count.trim() != "0")
+    };
+    !is_wireless
+        && !directory.as_deref().is_some_and(has_functions)
+        && matches!(Netlink::has_routes(port.ifindex), Ok(false))
+}
+
+/// PPPoE and programs with packet sockets use a port without configuring it.
+fn exclude_senders(ports: &mut [PortFacts]) {
+    let mut watched: Vec<&mut PortFacts> =
+        ports.iter_mut().filter(|port| port.is_unused && port.has_carrier).collect();
+    if watched.is_empty() {
+        return;
+    }
+    let sent = |port: &PortFacts| carrier::sent_packets(&port.name).unwrap_or(0);
+    let before: Vec<u64> = watched.iter().map(|port| sent(port)).collect();
+    std::thread::sleep(TRAFFIC_WATCH);
+    for (port, before) in watched.iter_mut().zip(before) {
+        port.is_unused = sent(port).saturating_sub(before) <= QUIET_PACKETS_MAX;
+    }
+}
+
+/// Which interfaces are copper ports. Each is asked once, because that may wait for its firmware.
+#[derive(Default)]
+pub(in crate::network) struct CopperPorts(BTreeMap<u32, bool>);
+
+impl CopperPorts {
+    pub(in crate::network) fn has(&mut self, ifindex: u32) -> bool {
+        let ask = || Ethtool::open().is_ok_and(|mut ethtool| ethtool.is_copper(ifindex));
+        *self.0.entry(ifindex).or_insert_with(ask)
+    }
+}
