@@ -63,6 +63,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
             setup::lifecycle::run(output, arguments, verb)
         }
         Verb::Cluster { verb: ClusterVerb::Change(verb) } => setup::node_change::run(output, verb),
+        Verb::Cluster { verb: ClusterVerb::AddLink(options) } => {
+            setup::node_change::add_link::run(output, options)
+        }
+        Verb::Cluster { verb: ClusterVerb::Qualify(options) } => {
+            setup::qualify::run(output, arguments, options)
+        }
         Verb::Cluster { verb: ClusterVerb::Trial(options) } => crate::trial::run(cluster, options),
         Verb::Cluster { verb: ClusterVerb::Takeover(options) } => setup::takeover::run(cluster, options),
         Verb::Cluster { verb: ClusterVerb::Drill(options) } => crate::drill::run(cluster, options),

@@ -453,7 +453,7 @@ fn generic_datapath(ctx: &mut Ctx) -> Result<()> {
     forced(ctx, Mode::Generic, "fast")
 }
 
-/// Where the driver has no XDP the stack's serves that link, and the driver's reason is told, once.
+/// Where the driver has no XDP, tc serves that link, and the driver's reason is told, once.
 fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     let lab = Lab::up(ctx.spec())?;
     let n1 = lab.node("n1")?;
@@ -478,10 +478,7 @@ fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     ensure!(told == 1, "told {told} times:\n{log}");
     let shown = n1.output("ringbeat", &["link", "0"])?;
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
-    ensure!(
-        shown.contains("generic") && shown.contains(&why),
-        "`ringbeat link` keeps the reason back: {shown}"
-    );
+    ensure!(shown.contains(" tc ") && shown.contains(&why), "`ringbeat link` keeps the reason back: {shown}");
     // The next daemon leaves it where it is, and does not try a better mode over it.
     let attached = || -> Result<Vec<(String, u64)>> {
         let pins = fs::read_dir(n1.pins()?)?.collect::<std::io::Result<Vec<_>>>()?;
@@ -497,9 +494,9 @@ fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     n1.start(&StartOptions::default())?;
     n1.wait_ready(Duration::from_secs(10))?;
     all_up(&lab)?;
-    ensure!(before.len() == 4 && attached()? == before, "{before:?} became {:?}", attached()?);
-    let bridged = link(&n1, 0)?;
-    ensure!(bridged.mode == Mode::Generic && bridged.fallback.is_some(), "{bridged:?}");
+    ensure!(before.len() == 3 && attached()? == before, "{before:?} became {:?}", attached()?);
+    let bridged = crate::support::expect::detailed_link(&n1, 0)?;
+    ensure!(bridged.hook().name() == "tc" && bridged.fallback.is_some(), "{bridged:?}");
     lab.down()
 }
 

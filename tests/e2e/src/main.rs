@@ -13,6 +13,7 @@ mod bench_failover;
 mod bench_peers;
 mod beside_pacemaker;
 mod blips;
+mod cabling;
 mod changes;
 mod cli;
 mod codes;
@@ -29,6 +30,7 @@ mod execution;
 mod fencing;
 mod floating;
 mod frame;
+mod frame_trace;
 mod full_disk;
 mod gateways;
 mod grace;
@@ -59,6 +61,7 @@ mod node_commands;
 mod outages;
 mod pacemaker;
 mod pacing;
+mod partial_links;
 mod pins;
 mod programs;
 mod promotion;
@@ -233,6 +236,9 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         corosync_conf::TESTS,
         network::TESTS,
         nics::TESTS,
+        cabling::TESTS,
+        partial_links::TESTS,
+        frame_trace::TESTS,
         pacing::TESTS,
         routing::TESTS,
         kernels::TESTS,

@@ -164,7 +164,7 @@ fn lost_answers_fall_back(ctx: &mut Ctx) -> Result<()> {
     wait("n2 falls back", || Ok(link(&n2, 0)?.mode == Mode::Generic))?;
     is_answered(&lab, "n2")?;
     let said = repairs(&n2)?;
-    ensure!(said == ["XDP replies do not reach the peers; changed to: generic"], "{said:?}");
+    ensure!(said == ["XDP replies do not reach the peers; changed to: tc"], "{said:?}");
     ensure!(
         link(&n2, 0)?.fallback.is_some_and(|why| why.contains("do not reach")),
         "the link does not say why"

@@ -68,8 +68,13 @@ impl TestPlan {
         if let Some(&id) = selection.links.iter().find(|id| !known.contains(id)) {
             return Err(Failure::NoSuchLink { id, known });
         }
-        let mut names: Vec<String> =
-            links.iter().take(1).flat_map(|it| &it.peers).map(|it| it.name.clone()).collect();
+        let mut names: Vec<String> = links
+            .iter()
+            .flat_map(|link| &link.peers)
+            .map(|peer| (peer.id, peer.name.clone()))
+            .collect::<std::collections::BTreeMap<u8, String>>()
+            .into_values()
+            .collect();
         if names.is_empty() || selection.peers.contains(&status.node_name) {
             let what = format!("{} cannot test itself", status.node_name);
             return Err(refusal(what, "a test needs another node as its peer"));
@@ -84,7 +89,11 @@ impl TestPlan {
             let is_up = |link: &&DetailedLinkReport| {
                 link.peers.iter().any(|it| it.name == peer && it.state == EdgeState::Up)
             };
-            let (up, down): (Vec<_>, Vec<_>) = links.iter().partition(is_up);
+            let shared = links.iter().filter(|link| link.peers.iter().any(|edge| edge.name == peer));
+            if shared.clone().count() == 0 && selection.peers.is_empty() {
+                continue;
+            }
+            let (up, down): (Vec<_>, Vec<_>) = shared.partition(is_up);
             let skip = |link, reason: &str| Skipped { peer: peer.clone(), link, reason: reason.to_owned() };
             if up.is_empty() {
                 skipped.push(skip(None, "the node is not reachable"));

@@ -18,13 +18,15 @@ use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, Tone, one_line};
 
 /// The part of its timeout that the longest silence of a recommended profile may use.
-const SILENCE_SHARE_MAX: f64 = 0.75;
+pub(crate) const SILENCE_SHARE_MAX: f64 = 0.75;
 /// The part of its probes that must have been sent on time; with fewer, false alarms go unseen.
 const SENT_SHARE_MIN: f64 = 0.9;
 /// The least time for each peer: ten probes of the slowest profile.
 const WATCH_MIN: Duration = Duration::from_secs(1);
 
 const NOT_TESTED: &str = "not tested";
+pub(crate) const NO_ANSWER: &str = "no answer";
+pub(crate) const STOPPED_EARLY: &str = "stopped early";
 
 /// The arguments of `ringbeat tune`.
 #[derive(Debug, Args)]
@@ -176,8 +178,8 @@ impl ProfileResult {
                 sum.probes_sent += link.sent;
                 sum.probes_answered += link.answered;
                 // A link that never answered has raised no alarm either.
-                sum.objection = sum.objection.or((link.answered == 0).then_some("no answer"));
-                sum.objection = sum.objection.or(result.is_backed_off.then_some("stopped early"));
+                sum.objection = sum.objection.or((link.answered == 0).then_some(NO_ANSWER));
+                sum.objection = sum.objection.or(result.is_backed_off.then_some(STOPPED_EARLY));
                 stalls = stalls.max(Some(link.stalls));
             }
             // Peers that are watched at the same time see the same stalls.

@@ -12,7 +12,7 @@ mod peers;
 mod quorum;
 mod resources;
 #[cfg(test)]
-mod samples;
+pub(crate) mod samples;
 mod stats;
 mod status;
 

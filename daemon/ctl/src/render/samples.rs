@@ -157,7 +157,7 @@ pub(super) fn detailed_links() -> Vec<ringbeat_control::DetailedLinkReport> {
     links().into_iter().map(Into::into).collect()
 }
 
-pub(super) fn links() -> Vec<LinkReport> {
+pub(crate) fn links() -> Vec<LinkReport> {
     let unknown = EdgeReport {
         round_trip_us: Quantiles::default(),
         jitter_us: Quantiles::default(),

@@ -24,6 +24,11 @@ pub(super) struct NodeAddress {
 }
 
 impl NodeAddress {
+    /// An address that the daemon puts on these ports.
+    pub(super) fn on_ports(ports: &[&str], cidr: IpNet) -> Self {
+        Self { interface: ports.join(","), cidr, is_up: true, has_default_route: false, has_host_name: false }
+    }
+
     pub(super) fn ip(&self) -> IpAddr {
         self.cidr.addr()
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringbeat_config::{NodeAddress, Port};
 use toml::Value;
 
 use super::links::PlannedLink;
@@ -42,12 +43,27 @@ pub(super) fn generate(
             Some(interval_us) => format!("interval_us = {interval_us}\ncount = {BEATS_PER_TIMEOUT}"),
             None => format!("profile = \"{}\"", options.profile().name()),
         });
+        // A subnet that was merely found may carry storage traffic.
+        if options.tune && link.is_dedicated() && (link.has_ports() || !options.links.is_empty()) {
+            lines.push("tune = true".to_owned());
+        }
     }
     for (index, node) in nodes.iter().enumerate() {
-        let addresses: Vec<String> = links.iter().map(|link| link.0[index].ip().to_string()).collect();
+        let addresses: Vec<String> = links
+            .iter()
+            .map(|link| {
+                link.addresses[index]
+                    .as_ref()
+                    .map_or(NodeAddress::ABSENT.to_owned(), |address| address.ip().to_string())
+            })
+            .collect();
         lines.push(format!("\n[[node]]\nid = {}", index + 1));
         lines.push(format!("name = {}", Value::from(node.name.as_str())));
         lines.push(format!("addresses = {}", Value::from(addresses)));
+        let ports: Vec<Port> = (0..).zip(links).flat_map(|(id, link)| link.ports_of(index, id)).collect();
+        if !ports.is_empty() {
+            lines.push(format!("ports = {}", super::port_links::toml_value(&ports)));
+        }
     }
     lines.join("\n") + "\n"
 }
@@ -74,7 +90,7 @@ mod tests {
             NodeFacts { name: format!("n{id}"), addresses, ..NodeFacts::default() }
         };
         let nodes: Vec<_> = (1..).zip(nodes).map(node).collect();
-        generate(&options, None, &nodes, &links::choose(&nodes, &[]).unwrap())
+        generate(&options, None, &nodes, &links::choose(&nodes, &[], Vec::new()).unwrap())
     }
 
     #[test]

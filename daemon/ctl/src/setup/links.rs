@@ -6,35 +6,94 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use ringbeat_common::limits::LINKS_MAX;
+use ringbeat_config::{Config, Port};
 
 use super::addresses::NodeAddress;
 use super::error::{ErrorKind, SetupError};
 use super::options::LinkSelector;
+use super::port_links::PlannedPort;
 use super::survey::{ExistingConfig, NodeFacts};
 
-/// One address for each node, in the order of the nodes.
-#[derive(Clone, Debug)]
-pub(super) struct PlannedLink(pub(super) Vec<NodeAddress>);
+/// A link, with its nodes in their order.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PlannedLink {
+    /// None for a node that is not on it.
+    pub(super) addresses: Vec<Option<NodeAddress>>,
+    /// The ports on which the daemons configure those addresses. Empty if the hosts have them already.
+    pub(super) ports: Vec<Vec<PlannedPort>>,
+    /// What the wire has shown, in words.
+    pub(super) shape: Option<&'static str>,
+}
 
 impl PlannedLink {
-    /// The subnet, if all nodes are in the same one.
+    fn of_all(addresses: Vec<NodeAddress>) -> Self {
+        Self { addresses: addresses.into_iter().map(Some).collect(), ..Self::default() }
+    }
+
+    /// The link at `index` as the file describes it. None if it has a host name.
+    pub(super) fn of_config(config: &Config, index: usize) -> Option<Self> {
+        let (link, mut planned) = (&config.links()[index], Self::default());
+        for node in config.nodes() {
+            let ports = node.ports().iter().filter(|port| port.link == link.id());
+            let names: Vec<&str> = ports.clone().map(|port| port.interface.as_str()).collect();
+            let names: Vec<&str> =
+                if names.is_empty() { link.interface().into_iter().collect() } else { names };
+            let address = |ip: IpAddr| {
+                let cidr = link.network().and_then(|network| IpNet::new(ip, network.prefix_len()).ok());
+                NodeAddress::on_ports(&names, cidr.unwrap_or(ip.into()))
+            };
+            planned.addresses.push(if node.is_on(index) {
+                Some(address(node.address_on(index).ip()?))
+            } else {
+                None
+            });
+            planned.ports.push(
+                ports
+                    .map(|port| PlannedPort { interface: port.interface.clone(), peer: port.peer })
+                    .collect(),
+            );
+        }
+        Some(planned)
+    }
+
+    fn members(&self) -> impl Iterator<Item = &NodeAddress> {
+        self.addresses.iter().flatten()
+    }
+
+    pub(super) fn has_ports(&self) -> bool {
+        self.ports.iter().any(|ports| !ports.is_empty())
+    }
+
+    fn has_all_nodes(&self) -> bool {
+        self.addresses.iter().all(Option::is_some)
+    }
+
+    /// The `ports` of the node at a position, if the link gets this id.
+    pub(super) fn ports_of(&self, position: usize, id: u8) -> impl Iterator<Item = Port> {
+        self.ports.get(position).into_iter().flatten().map(move |port| port.on_link(id))
+    }
+
+    /// The subnet, if all its nodes are in the same one.
     pub(super) fn network(&self) -> Option<IpNet> {
-        let subnet = self.0.first()?.subnet()?;
-        self.0.iter().all(|address| address.subnet() == Some(subnet)).then_some(subnet)
+        let subnet = self.members().next()?.subnet()?;
+        self.members().all(|address| address.subnet() == Some(subnet)).then_some(subnet)
     }
 
-    /// The interface, if it has the same name on all nodes.
+    /// The interface, if it has the same name on all its nodes. `ports` has the names of a link with those.
     pub(super) fn interface(&self) -> Option<&str> {
-        let name = &self.0.first()?.interface;
-        self.0.iter().all(|address| address.interface == *name).then_some(name)
+        let name = &self.members().next()?.interface;
+        (!self.has_ports() && self.members().all(|address| address.interface == *name)).then_some(name)
     }
 
-    fn is_dedicated(&self) -> bool {
-        !self.0.iter().any(|address| address.has_default_route || address.has_host_name)
+    pub(super) fn is_dedicated(&self) -> bool {
+        !self.members().any(|address| address.has_default_route || address.has_host_name)
     }
 
     fn shares_interface(&self, other: &Self) -> bool {
-        self.0.iter().zip(&other.0).any(|(one, other)| one.interface == other.interface)
+        let pairs = self.addresses.iter().zip(&other.addresses);
+        pairs
+            .filter_map(|(one, other)| one.as_ref().zip(other.as_ref()))
+            .any(|(one, other)| one.interface == other.interface)
     }
 }
 
@@ -42,72 +101,153 @@ impl LinkSelector {
     fn matches(&self, address: &NodeAddress) -> bool {
         match self {
             Self::Network(network) => network.contains(&address.ip()),
-            Self::Interface(name) => address.interface == *name,
+            Self::Interface(name) => address.interface.split(',').any(|port| port == name),
         }
     }
 }
 
-/// The links for these `--link` values, or for all shared subnets if there are none.
+/// The links for these `--link` values; without any, the `wired` ones and all shared subnets.
 pub(super) fn choose(
     nodes: &[NodeFacts],
     selectors: &[LinkSelector],
+    wired: Vec<PlannedLink>,
 ) -> Result<Vec<PlannedLink>, SetupError> {
-    if let Some(links) = configured(nodes).filter(|links| satisfies(links, selectors)) {
-        return Ok(links);
-    }
     if selectors.is_empty() {
-        return discover(nodes);
+        return discover(nodes, wired);
     }
-    let mut links: Vec<PlannedLink> = Vec::new();
-    for selector in selectors {
-        let link = select(nodes, selector)?;
-        if let Some(other) = links.iter().position(|other| other.shares_interface(&link)) {
-            let message = format!("--link {} and --link {selector} use the same interface", selectors[other]);
-            return Err(SetupError::new(ErrorKind::Links, message, "give each link its own interface"));
-        }
-        links.push(link);
-    }
-    Ok(links)
+    select_each(selectors, &wired, |selector| select(nodes, selector))
 }
 
-/// The links of an earlier run. Reusing them keeps floating IPs and networks added since out of the plan.
-fn configured(nodes: &[NodeFacts]) -> Option<Vec<PlannedLink>> {
-    let table = nodes.iter().find_map(|node| match &node.config {
-        ExistingConfig::Parsed(table) => Some(table),
+/// The same beside the links of a running cluster, whose interfaces `nodes` lack. These links need not have all nodes.
+pub(super) fn choose_further(
+    nodes: &[NodeFacts],
+    selectors: &[LinkSelector],
+    wired: Vec<PlannedLink>,
+) -> Result<Vec<PlannedLink>, SetupError> {
+    if selectors.is_empty() {
+        // A subnet may carry storage traffic, and attaching XDP can reset its NIC.
+        return Ok(wired);
+    }
+    select_each(selectors, &wired, |selector| {
+        let partial = || partial_subnets(nodes, |address| selector.matches(address)).into_iter().next();
+        select(nodes, selector).or_else(|error| partial().ok_or(error))
+    })
+}
+
+fn select_each(
+    selectors: &[LinkSelector],
+    wired: &[PlannedLink],
+    select: impl Fn(&LinkSelector) -> Result<PlannedLink, SetupError>,
+) -> Result<Vec<PlannedLink>, SetupError> {
+    let mut links: Vec<(&LinkSelector, PlannedLink)> = Vec::new();
+    for selector in selectors {
+        let on_ports: Vec<&PlannedLink> =
+            wired.iter().filter(|link| link.members().any(|address| selector.matches(address))).collect();
+        // The selectors of a mesh, or of crossed cables, lead to the same links.
+        for link in &on_ports {
+            if links.iter().all(|(_, known)| known.network() != link.network()) {
+                links.push((selector, (*link).clone()));
+            }
+        }
+        if !on_ports.is_empty() {
+            continue;
+        }
+        let link: PlannedLink = select(selector)?;
+        if let Some((other, _)) = links.iter().find(|(_, other)| other.shares_interface(&link)) {
+            let message = format!("--link {other} and --link {selector} use the same interface");
+            return Err(SetupError::new(ErrorKind::Links, message, "give each link its own interface"));
+        }
+        links.push((selector, link));
+    }
+    Ok(links.into_iter().map(|(_, link)| link).collect())
+}
+
+/// The links of an earlier run, if they fit the selectors. Reusing them keeps floating IPs and networks added since out of the plan.
+pub(super) fn configured(nodes: &[NodeFacts], selectors: &[LinkSelector]) -> Option<Vec<PlannedLink>> {
+    let config: Config = nodes.iter().find_map(|node| match &node.config {
+        ExistingConfig::Parsed(table) => Config::parse(&table.to_string(), "", Some(&node.name)).ok(),
         _ => None,
     })?;
-    let entries = table.get("node")?.as_array()?;
-    let address = |node: &NodeFacts, link: usize| {
-        let entry =
-            entries.iter().find(|it| it.get("name").and_then(toml::Value::as_str) == Some(&node.name))?;
-        let ip: IpAddr = entry.get("addresses")?.get(link)?.as_str()?.parse().ok()?;
-        node.addresses.iter().find(|address| address.ip() == ip).cloned()
+    let positions: Vec<usize> = nodes
+        .iter()
+        .map(|node| config.nodes().iter().position(|known| known.name() == node.name))
+        .collect::<Option<_>>()?;
+    let link = |index: usize| {
+        let written: PlannedLink = PlannedLink::of_config(&config, index)?;
+        let mut link = PlannedLink::default();
+        for (node, &position) in nodes.iter().zip(&positions) {
+            // The address of a port is there only while the daemon runs.
+            link.addresses.push(match &written.addresses[position] {
+                Some(address) if written.ports[position].is_empty() => {
+                    Some(node.addresses.iter().find(|own| own.ip() == address.ip())?.clone())
+                }
+                other => other.clone(),
+            });
+            link.ports.push(written.ports[position].clone());
+        }
+        Some(link)
     };
-    let link = |link| nodes.iter().map(|node| address(node, link)).collect::<Option<_>>().map(PlannedLink);
-    let count = table.get("link")?.as_array()?.len();
-    (1..=LINKS_MAX).contains(&count).then(|| (0..count).map(link).collect())?
+    (0..config.links().len())
+        .map(link)
+        .collect::<Option<Vec<PlannedLink>>>()
+        .filter(|links| satisfies(links, selectors))
 }
 
 fn satisfies(links: &[PlannedLink], selectors: &[LinkSelector]) -> bool {
-    let matches =
-        |(link, selector): (&PlannedLink, &LinkSelector)| link.0.iter().all(|it| selector.matches(it));
-    selectors.is_empty() || links.len() == selectors.len() && links.iter().zip(selectors).all(matches)
+    let is_on_ports = |selector: &&LinkSelector| {
+        links.iter().any(|link| link.has_ports() && link.members().any(|address| selector.matches(address)))
+    };
+    let others: Vec<&LinkSelector> = selectors.iter().filter(|selector| !is_on_ports(selector)).collect();
+    let addressed: Vec<&PlannedLink> = links.iter().filter(|link| !link.has_ports()).collect();
+    let matches = |(link, selector): (&&PlannedLink, &&LinkSelector)| {
+        link.members().all(|address| selector.matches(address))
+    };
+    selectors.is_empty() || addressed.len() == others.len() && addressed.iter().zip(&others).all(matches)
 }
 
-fn discover(nodes: &[NodeFacts]) -> Result<Vec<PlannedLink>, SetupError> {
-    let candidates = candidates(nodes, |address| address.is_up && !address.is_on_host_bridge(), "")?;
-    let mut links: Vec<PlannedLink> = Vec::new();
+fn discover(nodes: &[NodeFacts], wired: Vec<PlannedLink>) -> Result<Vec<PlannedLink>, SetupError> {
+    let is_connected: bool = wired.iter().any(PlannedLink::has_all_nodes);
+    let candidates = match candidates(nodes, |address| address.is_up && !address.is_on_host_bridge(), "") {
+        Err(_) if is_connected => Vec::new(),
+        found => found?,
+    };
+    let mut links: Vec<PlannedLink> = wired;
     for link in shared_subnets(&candidates) {
         if !links.iter().any(|other| other.shares_interface(&link)) {
             links.push(link);
         }
     }
-    links.sort_by_key(|link| !link.is_dedicated());
-    links.truncate(LINKS_MAX);
-    if links.is_empty() {
+    if !links.iter().any(PlannedLink::has_all_nodes) {
         links.push(routed(&candidates)?);
     }
+    if links.len() > LINKS_MAX {
+        links.sort_by_key(|link| (!link.has_all_nodes(), !link.is_dedicated()));
+        links.truncate(LINKS_MAX);
+    }
+    links.sort_by_key(|link| !link.is_dedicated());
     Ok(links)
+}
+
+/// One link for each subnet in which two or more nodes have an address of their own.
+fn partial_subnets(nodes: &[NodeFacts], is_wanted: impl Fn(&NodeAddress) -> bool) -> Vec<PlannedLink> {
+    let is_unique = |address: &NodeAddress| {
+        nodes.iter().filter(|node| node.addresses.iter().any(|own| own.ip() == address.ip())).count() == 1
+    };
+    let usable = |node: &'_ NodeFacts| {
+        node.addresses.iter().filter(|address| is_wanted(address) && is_unique(address)).cloned().collect()
+    };
+    let candidates: Vec<Vec<NodeAddress>> = nodes.iter().map(usable).collect();
+    let mut links: Vec<PlannedLink> = Vec::new();
+    for subnet in candidates.iter().flatten().filter_map(NodeAddress::subnet) {
+        let addresses = candidates
+            .iter()
+            .map(|node| node.iter().find(|address| address.subnet() == Some(subnet)).cloned());
+        let link = PlannedLink { addresses: addresses.collect(), ..PlannedLink::default() };
+        if link.members().count() >= 2 && links.iter().all(|known| known.network() != Some(subnet)) {
+            links.push(link);
+        }
+    }
+    links
 }
 
 fn select(nodes: &[NodeFacts], selector: &LinkSelector) -> Result<PlannedLink, SetupError> {
@@ -146,7 +286,7 @@ fn shared_subnets(candidates: &[Vec<&NodeAddress>]) -> Vec<PlannedLink> {
     let link = |subnet: IpNet| {
         let members =
             candidates.iter().map(|node| node.iter().copied().find(|it| it.subnet() == Some(subnet)));
-        members.map(Option::<&NodeAddress>::cloned).collect::<Option<_>>().map(PlannedLink)
+        members.map(Option::<&NodeAddress>::cloned).collect::<Option<_>>().map(PlannedLink::of_all)
     };
     candidates.first().into_iter().flatten().filter_map(|address| link(address.subnet()?)).collect()
 }
@@ -158,7 +298,7 @@ fn routed(candidates: &[Vec<&NodeAddress>]) -> Result<PlannedLink, SetupError> {
         family.min_by_key(|address| (!address.has_host_name, !address.has_default_route)).cloned()
     };
     let link = |is_ipv4| candidates.iter().map(|node| primary(node, is_ipv4)).collect::<Option<_>>();
-    link(true).or_else(|| link(false)).map(PlannedLink).ok_or_else(|| {
+    link(true).or_else(|| link(false)).map(PlannedLink::of_all).ok_or_else(|| {
         let message = "some nodes have only IPv4 addresses and others only IPv6 addresses";
         SetupError::new(ErrorKind::Links, message, "give all nodes an address of the same family")
     })
@@ -187,9 +327,9 @@ mod tests {
         };
         let nodes: Vec<_> = (1..).zip(nodes).map(node).collect();
         let selectors: Vec<_> = selectors.iter().map(|text| text.parse().unwrap()).collect();
-        let links = choose(&nodes, &selectors).map_err(|error| error.to_string())?;
+        let links = choose(&nodes, &selectors, Vec::new()).map_err(|error| error.to_string())?;
         let ips =
-            |link: &PlannedLink| link.0.iter().map(|it| it.ip().to_string()).collect::<Vec<_>>().join(" ");
+            |link: &PlannedLink| link.members().map(|it| it.ip().to_string()).collect::<Vec<_>>().join(" ");
         Ok(links.iter().map(ips).collect())
     }
 

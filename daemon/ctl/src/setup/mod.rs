@@ -1,11 +1,11 @@
 //! `ringbeat cluster setup`: from installed nodes to a quorate cluster.
 //!
-//! The steps: `survey` all nodes, choose `links`, generate the `config_text`, check for an `existing` cluster, show the
+//! The steps: `survey` all nodes, follow the `wiring` of unused ports, choose `links`, generate the `config_text`, check for an `existing` cluster, show the
 //! `plan`, `install`, `verify`. Nothing is written until every node has passed the checks, and no daemon starts until
 //! every node has its files. The plan holds only what is missing, so a second run completes a failed one.
 //!
-//! `node_change` adds and removes nodes of a running cluster with the same parts, and `lifecycle` starts, stops and
-//! destroys it.
+//! `node_change` changes the nodes and links of a running cluster with the same parts, `qualify` checks its links, and
+//! `lifecycle` starts, stops and destroys it.
 
 mod addresses;
 mod bonds;
@@ -20,11 +20,16 @@ mod links;
 pub(crate) mod node_change;
 mod options;
 mod plan;
+mod port_links;
+pub(crate) mod qualify;
 mod shell;
 pub(crate) mod stalls;
 mod survey;
 pub(crate) mod takeover;
 mod verify;
+mod wiring;
+
+use std::time::Duration;
 
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use ringbeat_config::Config;
@@ -32,6 +37,7 @@ use serde::Serialize;
 
 use self::error::ErrorKind;
 pub(crate) use self::error::SetupError;
+use self::links::PlannedLink;
 pub(crate) use self::options::ClusterVerb;
 use self::options::SetupOptions;
 use self::plan::SetupPlan;
@@ -39,6 +45,7 @@ use self::shell::{NodeShell, on_all};
 pub(crate) use self::survey::local_networks;
 use self::survey::{ExistingConfig, NodeFacts};
 use self::verify::DoctorResult;
+use self::wiring::{Cabling, Consent};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -50,6 +57,7 @@ const AFTER_EXPORT: &str = "The files are ready. No node was changed. Next, on e
   set START=yes in /etc/default/ringbeat
   systemctl enable --now ringbeatd
 ";
+const QUALIFY: &str = "`ringbeat cluster qualify` checks the NICs, and measures the shortest timeout.\n";
 const AFTER_START: &str = "Next, as root on any node, add a floating IP and a service that moves with it:
   ringbeat resource add vip address address=ADDRESS/PREFIX --group web
   ringbeat resource add nginx service --group web -- /usr/sbin/nginx -g 'daemon off;'
@@ -90,7 +98,10 @@ impl SetupReport {
                 } else {
                     AFTER_START
                 };
-                format!("\n{doctor}\nCluster {cluster} is running and has quorum with all nodes.\n{next}")
+                let qualify: &str = if self.plan.has_new_ports() { QUALIFY } else { "" };
+                format!(
+                    "\n{doctor}\nCluster {cluster} is running and has quorum with all nodes.\n{qualify}{next}"
+                )
             }
         }
     }
@@ -112,7 +123,10 @@ fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure
     let mut shells = connect(output, options)?;
     let survey = if options.directory.is_some() { survey::network } else { survey::installation };
     let nodes = on_all(&mut shells, |_, shell| survey(shell))?;
-    let plan = make_plan(options, &nodes)?;
+    existing::check_names(&nodes)?;
+    let (links, notes) = find_links(output, options, &mut shells, &nodes)?;
+    let mut plan = make_plan(options, &nodes, &links)?;
+    plan.notes.splice(..0, notes);
     output.narrate(|screen| format!("\n{}", plan.render(screen)));
     let is_new = options.directory.is_none() && plan.changes_nodes();
     if is_new
@@ -161,19 +175,51 @@ fn connect(output: Output, options: &SetupOptions) -> Result<Vec<NodeShell>, Set
     }))
 }
 
-fn make_plan(options: &SetupOptions, nodes: &[NodeFacts]) -> Result<SetupPlan, Failure> {
-    existing::check_names(nodes)?;
-    let links = links::choose(nodes, &options.links)?;
-    let bond = bonds::slowest(nodes, &links)
+/// The links, and the notes on their cables.
+fn find_links(
+    output: Output,
+    options: &SetupOptions,
+    shells: &mut [NodeShell],
+    nodes: &[NodeFacts],
+) -> Result<(Vec<PlannedLink>, Vec<String>), Failure> {
+    if let Some(links) = links::configured(nodes, &options.links) {
+        return Ok((links, Vec::new()));
+    }
+    // A node that is in use is refused below, and `--output` has no root.
+    let is_in_use = |node: &NodeFacts| node.is_running || matches!(node.config, ExistingConfig::Parsed(_));
+    let cabling: Cabling = if options.directory.is_some() || nodes.iter().any(is_in_use) {
+        Cabling::default()
+    } else {
+        let mut shells: Vec<&mut NodeShell> = shells.iter_mut().collect();
+        wiring::survey(output, &mut shells, nodes, &options.links, Consent::of(options.yes, options.check))?
+    };
+    let ids: Vec<u8> = (1..=nodes.len() as u8).collect();
+    let wired: Vec<PlannedLink> = port_links::plan(&options.name, nodes, &ids, &cabling.links, &[]);
+    let links = links::choose(nodes, &options.links, wired)
+        .map_err(|error| error.quoting(&cabling.notes.join("\n")))?;
+    Ok((links, cabling.notes))
+}
+
+fn make_plan(
+    options: &SetupOptions,
+    nodes: &[NodeFacts],
+    links: &[PlannedLink],
+) -> Result<SetupPlan, Failure> {
+    let bond = bonds::slowest(nodes, links)
         .filter(|it| options.asked_timeout().as_millis() < it.timeout_ms().into());
     // A repeated setup must not refuse the file that an earlier release wrote for the same arguments.
-    let plain = ExistingConfig::parse(Some(config_text::generate(options, None, nodes, &links).as_bytes()));
-    let may_choose = options.profile.is_none() && nodes.iter().all(|node| node.config != plain);
-    let timeout = options.timeout.or(bond.as_ref().filter(|_| may_choose).map(bonds::timeout));
-    let config = config_text::generate(options, timeout, nodes, &links);
+    let is_written = |timeout: &Option<Duration>| {
+        let file =
+            ExistingConfig::parse(Some(config_text::generate(options, *timeout, nodes, links).as_bytes()));
+        nodes.iter().any(|node| node.config == file)
+    };
+    let earlier = [None, bond.as_ref().map(bonds::timeout_without_carrier)].into_iter().find(is_written);
+    let chosen = earlier.unwrap_or(bond.as_ref().map(bonds::timeout)).filter(|_| options.profile.is_none());
+    let timeout = options.timeout.or(chosen);
+    let config = config_text::generate(options, timeout, nodes, links);
     Config::parse(&config, "generated ringbeat.toml", nodes.first().map(|node| node.name.as_str()))?;
     let wanted = ExistingConfig::parse(Some(config.as_bytes()));
-    let mut plan = SetupPlan::new(options, timeout, nodes, &links, config);
+    let mut plan = SetupPlan::new(options, timeout, nodes, links, config);
     if let Some(bond) = bond {
         let then = if plan.timeout.as_millis() < bond.timeout_ms().into() {
             "a pulled cable may move resources"

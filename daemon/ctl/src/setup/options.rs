@@ -24,7 +24,7 @@ const INTERFACE_NAME_MAX: usize = 15;
 pub(crate) enum ClusterVerb {
     /// Configure and start a new cluster on the given nodes.
     ///
-    /// Finds the networks of the nodes, shows a plan, copies the configuration and key with ssh, starts ringbeatd, waits
+    /// Finds the networks of the nodes and the cables of their unused ports, shows a plan, copies the configuration and key with ssh, starts ringbeatd, waits
     /// for quorum and runs doctor. Safe to repeat. Never overwrites an existing cluster.
     ///
     /// Example: ringbeat cluster setup web n1 n2 n3
@@ -35,6 +35,16 @@ pub(crate) enum ClusterVerb {
     Lifecycle(LifecycleVerb),
     #[command(flatten)]
     Change(NodeChangeVerb),
+    /// Add heartbeat links to the running cluster.
+    ///
+    /// Run it on a member. Finds the unused ports that reach each other, shows a plan, then uses ssh to edit ringbeat.toml and
+    /// reload all nodes. Resources keep running. Safe to repeat after a failure.
+    AddLink(super::node_change::add_link::AddLinkOptions),
+    /// Check the links' cables and NICs, and measure their shortest timeout.
+    ///
+    /// Acts on all nodes through ssh. Changes no setting, and moves no resource. Exits with 5 if a finding is bad, such as a
+    /// crossed cable or a timeout that is too short.
+    Qualify(super::qualify::QualifyOptions),
     /// Try a configuration beside a running keepalived or Pacemaker.
     ///
     /// Ringbeat runs its heartbeats and checks, and touches no address, service or fence device. Without a file, shows where the
@@ -98,7 +108,7 @@ pub(crate) struct SetupOptions {
     /// HOST or USER@HOST, as for ssh. Users other than root need passwordless sudo.
     #[arg(required = true, value_name = "NODE")]
     pub(super) nodes: Vec<SshTarget>,
-    /// Heartbeat network, by CIDR or interface name; up to 8 times [default: all shared subnets].
+    /// Heartbeat network, by CIDR or interface name; up to 8 times [default: all unused ports and shared subnets].
     #[arg(long = "link", value_name = "NETWORK|INTERFACE")]
     pub(super) links: Vec<LinkSelector>,
     /// Heartbeat timing: metal, fast, lan or wan [default: lan, or a timeout that covers a bond].
@@ -107,6 +117,9 @@ pub(crate) struct SetupOptions {
     /// Failure detection timeout, 2s at most; for virtual machines on busy hosts.
     #[arg(long, value_name = "TIME", conflicts_with = "profile", value_parser = detection_timeout)]
     pub(super) timeout: Option<Duration>,
+    /// Let the daemons set unused ports, and dedicated NICs that --link names, for low latency.
+    #[arg(long)]
+    pub(super) tune: bool,
     /// For two nodes with fence devices: one node keeps quorum, and takes over after fencing the other.
     #[arg(long)]
     pub(super) two_node: bool,
@@ -172,7 +185,7 @@ impl fmt::Display for SshTarget {
 
 /// The value of one `--link`.
 #[derive(Clone, Debug)]
-pub(super) enum LinkSelector {
+pub(crate) enum LinkSelector {
     Network(IpNet),
     Interface(String),
 }

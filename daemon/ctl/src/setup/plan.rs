@@ -81,6 +81,9 @@ struct LinkPlan {
     network: Option<String>,
     udp_ports: [u16; 2],
     members: Vec<LinkMember>,
+    /// What the wire has shown, if the daemons configure the link's ports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cabling: Option<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -88,6 +91,54 @@ struct LinkMember {
     node: String,
     interface: String,
     address: IpAddr,
+}
+
+impl LinkPlan {
+    fn new(nodes: &[String], id: u8, link: &PlannedLink) -> Self {
+        let members = nodes.iter().zip(&link.addresses).filter_map(|(node, address)| {
+            let address = address.as_ref()?;
+            Some(LinkMember {
+                node: node.clone(),
+                interface: address.interface.clone(),
+                address: address.ip(),
+            })
+        });
+        let id: u16 = id.into();
+        Self {
+            id,
+            network: link.network().map(|network| network.to_string()),
+            udp_ports: [PORT_BASE + id, RING_PORT_BASE + id],
+            members: members.collect(),
+            cabling: link.shape,
+        }
+    }
+}
+
+/// The table of some links, each with its id.
+pub(super) fn link_table<'l>(
+    nodes: &[String],
+    links: impl Iterator<Item = (u8, &'l PlannedLink)>,
+    screen: Screen,
+) -> String {
+    render_links(&links.map(|(id, link)| LinkPlan::new(nodes, id, link)).collect::<Vec<LinkPlan>>(), screen)
+}
+
+fn render_links(links: &[LinkPlan], screen: Screen) -> String {
+    let headers = ["NETWORK", "NODE", "INTERFACE", "ADDRESS"].map(Column::Left);
+    let (mut table, mut cabling) =
+        (Table::new([Column::Right("LINK")].into_iter().chain(headers)), String::new());
+    for link in links {
+        let (id, network) = (link.id.to_string(), link.network.as_deref().unwrap_or("(routed)"));
+        for LinkMember { node, interface, address } in &link.members {
+            table.push([&id, network, node, interface, &address.to_string()].map(Cell::from));
+        }
+        if let Some(shape) = link.cabling {
+            cabling += &format!(
+                "link {id}: unused ports on {shape}; ringbeatd brings them up and sets their addresses\n"
+            );
+        }
+    }
+    table.render(screen) + if cabling.is_empty() { "" } else { "\n" } + &cabling
 }
 
 impl SetupPlan {
@@ -104,19 +155,7 @@ impl SetupPlan {
             ssh: node.ssh.clone(),
             actions: if options.directory.is_some() { Vec::new() } else { NodeAction::needed(node) },
         };
-        let link_plan = |(id, link): (u16, &PlannedLink)| {
-            let members = nodes.iter().zip(&link.0).map(|(node, address)| LinkMember {
-                node: node.name.clone(),
-                interface: address.interface.clone(),
-                address: address.ip(),
-            });
-            LinkPlan {
-                id,
-                network: link.network().map(|network| network.to_string()),
-                udp_ports: [PORT_BASE + id, RING_PORT_BASE + id],
-                members: members.collect(),
-            }
-        };
+        let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
         Self {
             cluster: options.name.clone(),
             timing: match timeout {
@@ -124,7 +163,7 @@ impl SetupPlan {
                 None => format!("profile {}", options.profile().name()),
             },
             nodes: (1..).zip(nodes).map(node_plan).collect(),
-            links: (0..).zip(links).map(link_plan).collect(),
+            links: (0..).zip(links).map(|(id, link)| LinkPlan::new(&names, id, link)).collect(),
             key_from: None,
             files: Vec::new(),
             notes: notes(nodes.len(), links.len(), options.two_node)
@@ -135,6 +174,10 @@ impl SetupPlan {
             timeout: timeout.unwrap_or(options.asked_timeout()),
             config,
         }
+    }
+
+    pub(super) fn has_new_ports(&self) -> bool {
+        self.links.iter().any(|link| link.cabling.is_some())
     }
 
     pub(super) fn changes_nodes(&self) -> bool {
@@ -155,14 +198,6 @@ impl SetupPlan {
                 [&node.id.to_string(), &node.name, node.ssh.as_deref().unwrap_or("(local)")].map(Cell::from),
             );
         }
-        let headers = ["NETWORK", "NODE", "INTERFACE", "ADDRESS"].map(Column::Left);
-        let mut links = Table::new([Column::Right("LINK")].into_iter().chain(headers));
-        for link in &self.links {
-            let (id, network) = (link.id.to_string(), link.network.as_deref().unwrap_or("(routed)"));
-            for LinkMember { node, interface, address } in &link.members {
-                links.push([&id, network, node, interface, &address.to_string()].map(Cell::from));
-            }
-        }
         let key = self.key_from.as_ref().map_or("new".to_owned(), |from| format!("existing, from {from}"));
         let mut text = format!(
             "cluster: {}\nheartbeat: {}\nUDP ports: {}\nkey: {}\n\n{}\n{}\n",
@@ -171,14 +206,14 @@ impl SetupPlan {
             self.udp_ports(),
             one_line(&key),
             nodes.render(screen),
-            links.render(screen)
+            render_links(&self.links, screen)
         );
         let changes = self.changes();
         if changes.is_empty() {
             text.push_str("Nothing to change.\n");
         }
         text.extend(changes.iter().map(|change| format!("will {}\n", one_line(change))));
-        text.extend(self.notes.iter().map(|note| format!("note: {note}\n")));
+        text.extend(self.notes.iter().map(|note| format!("note: {}\n", one_line(note))));
         text + "\n"
     }
 

@@ -3,6 +3,7 @@
 //! With one connection, ssh asks for a password or host key once for each node. The remote command line is a constant.
 //! Scripts and file contents go to the shell's standard input, so the key is in no argument list.
 
+use std::borrow::BorrowMut;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -193,7 +194,7 @@ fn read_lines(stream: Option<impl Read + Send + 'static>) -> Receiver<String> {
 
 /// Runs `work` on all nodes in parallel. It gets the index of the node.
 pub(super) fn on_all<T: Send>(
-    shells: &mut [NodeShell],
+    shells: &mut [impl BorrowMut<NodeShell> + Send],
     work: impl Fn(usize, &mut NodeShell) -> Result<T, SetupError> + Sync,
 ) -> Result<Vec<T>, SetupError> {
     let work = &work;
@@ -201,7 +202,7 @@ pub(super) fn on_all<T: Send>(
         let threads: Vec<_> = shells
             .iter_mut()
             .enumerate()
-            .map(|(index, shell)| scope.spawn(move || work(index, shell)))
+            .map(|(index, shell)| scope.spawn(move || work(index, shell.borrow_mut())))
             .collect();
         let results = threads.into_iter().map(|thread| thread.join());
         SetupError::collect(

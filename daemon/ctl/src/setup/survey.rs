@@ -3,6 +3,7 @@
 use std::net::{IpAddr, ToSocketAddrs};
 use std::process::{Command, Stdio};
 
+use ringbeat_admin::ports::HostPorts;
 use ringbeat_config::{CONFIG_PATH, Config};
 
 use super::addresses::{self, NodeAddress};
@@ -48,6 +49,8 @@ pub(super) struct NodeFacts {
     pub(super) addresses: Vec<NodeAddress>,
     /// The output of `ip -d -j link`.
     pub(super) devices: Vec<serde_json::Value>,
+    /// Empty if the node has no package, or an older one.
+    pub(super) ports: HostPorts,
     pub(super) config: ExistingConfig,
     pub(super) key: Option<Vec<u8>>,
     pub(super) defaults: Option<Vec<u8>>,
@@ -72,6 +75,7 @@ pub(super) fn network(shell: &mut NodeShell) -> Result<NodeFacts, SetupError> {
             .map_err(|error| shell.error(task).quoting(&error.to_string()))?,
         devices: serde_json::from_str(&shell.check("list interfaces", "ip -d -j link 2>/dev/null || :")?)
             .unwrap_or_default(),
+        ports: super::wiring::list_ports(shell)?.unwrap_or_default(),
         config: ExistingConfig::parse(files::read(shell, CONFIG_PATH)?.as_deref()),
         ..NodeFacts::default()
     })

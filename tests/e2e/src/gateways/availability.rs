@@ -1,7 +1,7 @@
 //! Two nodes with `availability_first`.
 
 use anyhow::{Result, ensure};
-use ringbeat_lab::{Cut, Lab, Links};
+use ringbeat_lab::{Cut, Lab, LabSpec, Links};
 
 use super::{ADDRESS, BARE, apply, cluster, has, prefers_n1, resource, shows, start, stays};
 use crate::{
@@ -47,6 +47,34 @@ pub(super) fn replugged_backup(ctx: &mut Ctx) -> Result<()> {
     stays(1, "n1 has run only FAULT", || Ok(output(&n1, "cat /run/states")?.trim() == "FAULT"))?;
     shell(&n1, "ip link set svc0 up")?;
     wait("n1 is master again", || Ok(output(&n1, "cat /run/states")?.contains("MASTER")))?;
+    lab.down()
+}
+
+/// A copper port falls silent at once, and loses its carrier up to 750 ms later.
+pub(super) fn copper_cable(ctx: &mut Ctx) -> Result<()> {
+    let config = "[cluster]\nname = 'lab'\ndaemon_stall_ms = 5000\n[[link]]\nid = 0\ninterval_us = 50000\n\
+        [[node]]\nid = 1\nname = 'n1'\naddresses = ['10.78.0.1']\n[[node]]\nid = 2\nname = 'n2'\naddresses = ['10.78.0.2']\n";
+    let lab = ctx.running(LabSpec {
+        nodes: 2,
+        addresses: Vec::new(),
+        config: Some(config.to_owned()),
+        ..ctx.spec()
+    })?;
+    let (n2, switch) = (lab.node("n2")?, lab.node("switch")?);
+    // The switch's own end of the veth would send router solicitations through the pulled cable.
+    shell(&switch, "echo 1 >/proc/sys/net/ipv6/conf/n2s/disable_ipv6")?;
+    whole(&lab)?;
+    configure(&lab, "")?;
+    stays(3, "n2 is the backup", || Ok(!has(&n2)?))?;
+    shell(&switch, "{ echo link set n2s nomaster; sleep 0.7; echo link set n2s down; } | ip -batch -")?;
+    wait("n2 has failed", || Ok(output(&n2, "cat /run/states")?.contains("FAULT")))?;
+    shell(&switch, "ip link set n2s master brs up")?;
+    whole(&lab)?;
+    stays(2, "n2 is never master", || Ok(!output(&n2, "cat /run/states")?.contains("MASTER")))?;
+
+    ctx.step("a real failure still runs the script");
+    lab.crash("n1")?;
+    wait("n2 is master", || Ok(output(&n2, "cat /run/states")?.contains("MASTER")))?;
     lab.down()
 }
 

@@ -32,6 +32,7 @@ const fn long(name: &'static str, run: fn(&mut Ctx) -> Result<()>) -> Test {
 
 pub(super) const TESTS: &[Test] = &[
     test("gateways/replugged_backup", availability::replugged_backup),
+    test("gateways/copper_cable", availability::copper_cable),
     test("gateways/lone_boot", availability::lone_boot),
     test("gateways/lost_gateway", availability::lost_gateway),
     test("gateways/routes_and_rules", routing::routes_and_rules),

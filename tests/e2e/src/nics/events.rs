@@ -121,8 +121,7 @@ impl TestBed<'_> {
         self.is_served_by(|node| node != "n1")?;
         self.check_host()?;
         let is_parked = self.setup.hook() == "native" && self.setup.0 != Nic::Virtio;
-        // Generic XDP turns LRO off for good.
-        if !is_parked && self.setup.hook() != "generic" {
+        if !is_parked {
             ensure!(self.settings()? == untouched, "the NIC had\n{untouched}\nand has\n{}", self.settings()?);
         }
         self.start_n1()?;

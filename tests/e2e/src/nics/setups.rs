@@ -59,9 +59,8 @@ impl Setup {
     pub(super) fn hook(self) -> &'static str {
         let is_old = is_guest() && rustix::system::uname().release().to_bytes().starts_with(b"6.1.");
         match self {
-            Self(Nic::Virtio, Layout::Dedicated) if is_old => "tc",
-            Self(Nic::Vmxnet3, Layout::Dedicated) if is_old => "generic",
-            Self(Nic::Intel, Layout::Dedicated) => "generic",
+            Self(Nic::Virtio | Nic::Vmxnet3, Layout::Dedicated) if is_old => "tc",
+            Self(Nic::Intel, Layout::Dedicated) => "tc",
             Self(_, Layout::Dedicated) => "native",
             _ => "tc",
         }

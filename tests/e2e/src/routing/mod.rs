@@ -13,7 +13,7 @@ use ringbeat_lab::Node;
 use self::bgp::BgpSpeaker::{Bird, Frr};
 use crate::{
     ALL, Ctx, Need, PACKAGES, Skip, TIMEOUT, Test,
-    support::{commands::shell, page::Page, resources::LONG},
+    support::{commands::shell, page::Page, resources::LONG, wire::cable},
 };
 
 const fn long(name: &'static str, run: fn(&mut Ctx) -> Result<()>) -> Test {
@@ -81,20 +81,6 @@ fn output(node: &Node<'_>, script: &str) -> Result<String> {
         String::from_utf8_lossy(&output.stderr)
     );
     Ok(text)
-}
-
-/// Joins two machines directly. Each end is named after the other machine, as in `to-n2`, and is down.
-fn cable(one: &Node<'_>, other: &Node<'_>) -> Result<()> {
-    let line = format!(
-        "link add to-{} type veth peer name to-{} netns {}",
-        other.name(),
-        one.name(),
-        other.init()?.pid
-    );
-    // Only outside the node does `ip` know the other's process id.
-    let status = one.in_network(|| std::process::Command::new("ip").args(line.split(' ')).status())??;
-    ensure!(status.success(), "ip {line}: {status}");
-    Ok(())
 }
 
 /// Hides directories of the machine behind empty ones, so that a page can write there.

@@ -4,7 +4,7 @@ use std::{
     fs,
     os::unix::fs::{PermissionsExt as _, symlink},
     path::Path,
-    process::{Command, Stdio},
+    process::{Command, ExitStatus, Stdio},
 };
 
 use anyhow::{Result, ensure};
@@ -67,6 +67,13 @@ pub(crate) fn empty(folder: &Path) -> Result<()> {
 
 /// Runs `ringbeat cluster` as if on n1. It must exit with `code` and print `words`.
 pub(crate) fn cluster(lab: &Lab, line: &str, code: i32, words: &str) -> Result<()> {
+    let (status, text) = cluster_output(lab, line)?;
+    ensure!(status.code() == Some(code) && text.contains(words), "`{line}`: {status}: {text}");
+    Ok(())
+}
+
+/// The same, however it ends.
+pub(crate) fn cluster_output(lab: &Lab, line: &str) -> Result<(ExitStatus, String)> {
     let (tools, ringbeat) = (lab.dir().join("tools"), program("ringbeat")?);
     let node_path = format!("{}:{}", ringbeat.with_file_name("").display(), std::env::var("PATH")?);
     let output = Command::new(ringbeat)
@@ -78,10 +85,5 @@ pub(crate) fn cluster(lab: &Lab, line: &str, code: i32, words: &str) -> Result<(
         .stdin(Stdio::null())
         .output()?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    ensure!(
-        output.status.code() == Some(code) && text.contains(words),
-        "`{line}`: {}: {text}",
-        output.status
-    );
-    Ok(())
+    Ok((output.status, text))
 }

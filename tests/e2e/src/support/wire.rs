@@ -2,7 +2,7 @@
 
 use std::{net::UdpSocket, time::Duration};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use ringbeat_lab::{Lab, Node, boottime_ns};
 
 /// Long for one frame on one machine, at load too.
@@ -102,4 +102,18 @@ impl Mesh {
         }
         Ok(())
     }
+}
+
+/// Joins two machines directly. Each end is named after the other machine, as in `to-n2`, and is down.
+pub(crate) fn cable(one: &Node<'_>, other: &Node<'_>) -> Result<()> {
+    let line = format!(
+        "link add to-{} type veth peer name to-{} netns {}",
+        other.name(),
+        one.name(),
+        other.init()?.pid
+    );
+    // Only outside the node does `ip` know the other's process id.
+    let status = one.in_network(|| std::process::Command::new("ip").args(line.split(' ')).status())??;
+    ensure!(status.success(), "ip {line}: {status}");
+    Ok(())
 }

@@ -15,6 +15,8 @@ const OVERLAID: [&str; 4] = ["/etc", "/var/lib", "/var/log", "/usr/lib/ocf"];
 const LAYERS: &str = "/run/layers";
 /// In a container this is a mount, which the overlay would hide.
 const HOSTS: &str = "/etc/hosts";
+/// A daemon with a short interval would keep the host's CPUs out of their idle states.
+const LATENCY_REQUEST: &str = "/dev/cpu_dma_latency";
 
 /// The caller must have left the host's mount namespace.
 pub(super) fn make_private() -> Result<()> {
@@ -36,6 +38,10 @@ pub(super) fn make_private() -> Result<()> {
         fs::create_dir_all(&place)?;
         mount_bind(format!("/proc/self/fd/{}", directory.as_raw_fd()), &place)
             .with_context(|| format!("cannot bind {}", place.display()))?;
+    }
+    if Path::new(LATENCY_REQUEST).exists() {
+        mount_bind("/dev/null", LATENCY_REQUEST)
+            .with_context(|| format!("cannot cover {LATENCY_REQUEST}"))?;
     }
     if let Some(hosts) = hosts.ok().filter(|_| !Path::new(HOSTS).is_symlink()) {
         fs::write(HOSTS, hosts)?;

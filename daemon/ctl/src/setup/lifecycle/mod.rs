@@ -12,7 +12,7 @@ use ringbeat_admin::span::Span;
 use ringbeat_config::CONFIG_PATH;
 use serde_json::json;
 
-use self::nodes::SelectedNodes;
+pub(super) use self::nodes::SelectedNodes;
 use super::error::{ErrorKind, SetupError};
 use crate::arguments::Arguments;
 use crate::exit::Exit;
@@ -65,12 +65,17 @@ pub(crate) struct NodeSelection {
     wait: Span,
 }
 
-pub(crate) fn run(output: Output, arguments: &Arguments, verb: &LifecycleVerb) -> Result<Exit, Failure> {
-    // Ignoring these options would stop another cluster than the one that was meant.
+/// Ignoring `--config` and `--socket` would act on another cluster than the one that was meant.
+pub(super) fn refuse_other_cluster(arguments: &Arguments) -> Result<(), SetupError> {
     if arguments.socket.is_some() || arguments.config != node_config::default_path(None) {
         let message = format!("this command acts only on the cluster of {CONFIG_PATH}");
-        return Err(SetupError::new(ErrorKind::Usage, message, "leave out --config and --socket").into());
+        return Err(SetupError::new(ErrorKind::Usage, message, "leave out --config and --socket"));
     }
+    Ok(())
+}
+
+pub(crate) fn run(output: Output, arguments: &Arguments, verb: &LifecycleVerb) -> Result<Exit, Failure> {
+    refuse_other_cluster(arguments)?;
     let (LifecycleVerb::Start(selection)
     | LifecycleVerb::Stop { selection, .. }
     | LifecycleVerb::Destroy { selection, .. }) = verb;

@@ -13,14 +13,25 @@ use crate::setup::survey::ExistingConfig;
 use crate::setup::verify::query;
 
 /// In the order of their ids, with witnesses last. Never empty.
-pub(super) struct SelectedNodes {
-    pub(super) names: Vec<String>,
-    pub(super) shells: Vec<NodeShell>,
+pub(in crate::setup) struct SelectedNodes {
+    pub(in crate::setup) names: Vec<String>,
+    pub(in crate::setup) shells: Vec<NodeShell>,
     /// This node's. None if only remains of a cluster are destroyed.
-    pub(super) config: Option<Config>,
+    pub(in crate::setup) config: Option<Config>,
 }
 
 impl SelectedNodes {
+    /// All nodes of this node's cluster.
+    pub(in crate::setup) fn all(output: Output, user: Option<String>) -> Result<Self, Failure> {
+        let selection = || NodeSelection {
+            names: Vec::new(),
+            all: true,
+            user: user.clone(),
+            wait: ringbeat_admin::span::Span(std::time::Duration::ZERO),
+        };
+        Self::connect(output, &selection(), &LifecycleVerb::Start(selection()))
+    }
+
     pub(super) fn connect(
         output: Output,
         selection: &NodeSelection,

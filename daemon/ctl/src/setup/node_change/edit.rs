@@ -1,9 +1,10 @@
 //! Changes the node list in the text of a ringbeat.toml, and keeps its comments. Pure, and a second edit changes nothing.
 
-use ringbeat_config::{Config, Link};
+use ringbeat_config::{Config, Link, Port};
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, RawString, Table, TableLike, Value, value};
 
 use super::super::addresses::NodeAddress;
+use super::super::port_links::toml_value;
 
 /// A `[[node]]` table.
 #[derive(Clone, Debug)]
@@ -13,6 +14,7 @@ pub(super) struct NodeEntry {
     pub(super) addresses: Vec<String>,
     pub(super) votes: u8,
     pub(super) witness: bool,
+    pub(super) ports: Vec<Port>,
 }
 
 /// One change of the node list.
@@ -20,7 +22,7 @@ pub(super) struct NodeEntry {
 pub(super) struct NodeListEdit {
     /// The ids to remove.
     pub(super) remove: Vec<u8>,
-    /// The entries to add. For an id that exists, only the addresses are set.
+    /// The entries to add. For an id that exists, only the addresses and ports are set.
     pub(super) add: Vec<NodeEntry>,
 }
 
@@ -103,7 +105,7 @@ pub(super) fn for_node(text: &str, name: &str) -> String {
     file.to_string()
 }
 
-fn has_id(table: &Table, id: u8) -> bool {
+pub(super) fn has_id(table: &Table, id: u8) -> bool {
     let given = table.get("id");
     given.and_then(|it| it.as_integer().or_else(|| it.as_str()?.trim().parse().ok())) == Some(id.into())
 }
@@ -116,12 +118,20 @@ fn add_entry(nodes: &mut ArrayOfTables, entry: &NodeEntry, config: &Config) {
         {
             set(table, "addresses", addresses);
         }
+        if node.ports() != entry.ports
+            && let Some(table) = nodes.iter_mut().find(|table| has_id(table, entry.id))
+        {
+            set(table, "ports", toml_value(&entry.ports).into());
+        }
         return;
     }
     let mut table = Table::new();
     table["id"] = value(i64::from(entry.id));
     table["name"] = value(&entry.name);
     table["addresses"] = Item::Value(addresses);
+    if !entry.ports.is_empty() {
+        table["ports"] = value(toml_value(&entry.ports));
+    }
     if entry.votes != 1 {
         table["votes"] = value(i64::from(entry.votes));
     }
@@ -132,7 +142,7 @@ fn add_entry(nodes: &mut ArrayOfTables, entry: &NodeEntry, config: &Config) {
 }
 
 /// Sets a value, and keeps the comment behind it.
-fn set(table: &mut dyn TableLike, key: &str, mut new: Value) {
+pub(super) fn set(table: &mut dyn TableLike, key: &str, mut new: Value) {
     match table.get_mut(key).and_then(Item::as_value_mut) {
         Some(old) => {
             *new.decor_mut() = old.decor().clone();
@@ -163,7 +173,7 @@ mod tests {
 
     fn entry(id: u8) -> NodeEntry {
         let addresses = vec![format!("10.77.0.{id}"), format!("10.77.1.{id}")];
-        NodeEntry { id, name: format!("n{id}"), addresses, votes: 1, witness: false }
+        NodeEntry { id, name: format!("n{id}"), addresses, votes: 1, witness: false, ports: Vec::new() }
     }
 
     fn parse(text: &str) -> Config {

@@ -42,7 +42,17 @@ pub(super) struct Member {
 
 impl Member {
     /// Reads the node's file, which must be the one that its daemon runs with, apart from a change of nodes.
-    pub(super) fn survey(mut shell: NodeShell) -> Result<Self, SetupError> {
+    pub(super) fn survey(shell: NodeShell) -> Result<Self, SetupError> {
+        Self::survey_during(shell, |key| {
+            ["node.", "quorum.", "cluster.version"].iter().any(|prefix| key.starts_with(prefix))
+        })
+    }
+
+    /// The same, apart from the keys that an interrupted run of the command may have changed.
+    pub(super) fn survey_during(
+        mut shell: NodeShell,
+        may_differ: fn(&str) -> bool,
+    ) -> Result<Self, SetupError> {
         let target = shell.target.clone();
         let pending: ReloadReport = ask(&mut shell, "reload --check").map_err(|mut error| {
             error.help = format!(
@@ -56,9 +66,7 @@ impl Member {
                         node list, use `ringbeat cluster add` and `remove`";
             return Err(SetupError::new(ErrorKind::Refused, message, help));
         }
-        let is_of_nodes =
-            |key: &str| ["node.", "quorum.", "cluster.version"].iter().any(|prefix| key.starts_with(prefix));
-        if let Some(change) = pending.applied.iter().find(|change| !is_of_nodes(&change.key)) {
+        if let Some(change) = pending.applied.iter().find(|change| !may_differ(&change.key)) {
             let message =
                 format!("{target}: {} has changed in {CONFIG_PATH} since the last reload", change.key);
             return Err(SetupError::new(

@@ -2,15 +2,18 @@
 //!
 //! The core has the order of the steps. This node's file is written first, so a second run finds the change there and completes it.
 
+pub(crate) mod add_link;
 mod edit;
+mod link_edit;
 mod member;
+mod new_ports;
 mod options;
 mod plan;
 
 use std::path::Path;
 use std::time::Duration;
 
-use ringbeat_config::{CONFIG_PATH, Config, KeyChange};
+use ringbeat_config::{CONFIG_PATH, Config, KeyChange, Port};
 use ringbeat_control::{ChangedKey, MemberState, QuorumReport, ReloadReport};
 use ringbeat_core::node::admin::{self, HostAction, HostStep, LeaverError};
 use ringbeat_core::slots::bits;
@@ -28,6 +31,7 @@ use super::plan::NodeAction;
 use super::shell::NodeShell;
 use super::survey::{self, ExistingConfig, NodeFacts};
 use super::verify::{ask, check_store};
+use super::wiring::Consent;
 use super::{confirm, existing, install};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -114,7 +118,7 @@ fn connect(output: Output, target: &SshTarget) -> Result<NodeShell, SetupError> 
 
 impl NodeChange {
     /// Surveys all nodes, and changes none.
-    fn prepare(output: Output, request: &ChangeRequest<'_>) -> Result<Self, SetupError> {
+    fn prepare(output: Output, request: &ChangeRequest<'_>) -> Result<Self, Failure> {
         let login = |name: &str| request.common.login(name).map_err(usage);
         let local = "localhost".parse().map_err(|help: &str| usage(help.to_owned()))?;
         let mut own = Member::survey(NodeShell::open(&local, true, true)?)?;
@@ -123,7 +127,12 @@ impl NodeChange {
         let mut shells = SetupError::collect(request.add.iter().map(|target| connect(output, target)))?;
         let machines = SetupError::collect(shells.iter_mut().map(survey::installation))?;
         existing::check_names(&machines)?;
-        let edit = plan::node_list_edit(request, &own.config, &quorum, &machines)?;
+        let consent: Consent = Consent::of(request.common.yes, request.common.check);
+        let mut ports: Vec<Vec<Port>> = Vec::new();
+        for (shell, machine) in shells.iter_mut().zip(&machines) {
+            ports.push(new_ports::find(output, &mut own, shell, machine, consent)?);
+        }
+        let edit = plan::node_list_edit(request, &own.config, &quorum, &machines, &ports)?;
 
         let version = own.config.cluster().version();
         let is_edited = plan::edited(&edit, &own.text, &own.config, version)?.1 == own.config;
@@ -131,7 +140,9 @@ impl NodeChange {
         if is_under_way && !is_edited {
             let help =
                 "see `ringbeat quorum` and `ringbeat reload --check`; complete that change, or undo it";
-            return Err(refusal("another change of nodes, votes or quorum options is not complete", help));
+            return Err(
+                refusal("another change of nodes, votes or quorum options is not complete", help).into()
+            );
         }
         let version = version + u64::from(!is_edited);
         let (text, next) = plan::edited(&edit, &own.text, &own.config, version)?;
@@ -144,7 +155,8 @@ impl NodeChange {
             return Err(refusal(
                 message,
                 "try again in a moment; `ringbeat doctor` shows the cause if it lasts",
-            ));
+            )
+            .into());
         }
 
         let key_path: String = next.cluster().authkey().display().to_string();

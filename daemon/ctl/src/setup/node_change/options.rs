@@ -67,7 +67,7 @@ pub(crate) enum NodeChangeVerb {
 /// The `[[node]]` entry of a new node.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct EntryOptions {
-    /// Address of the new node, once for each link in the order of link ids [default: its addresses in the links' networks].
+    /// Address of the new node, once for each link in the order of link ids; - for a link that it is not on [default: its addresses in the links' networks].
     #[arg(long = "address", value_name = "ADDRESS")]
     pub(super) addresses: Vec<String>,
     /// Id of the new node [default: the next after the highest].

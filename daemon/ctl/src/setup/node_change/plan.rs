@@ -1,7 +1,7 @@
 //! Works out a change of nodes, and refuses one that is unsafe or could not complete. Pure.
 
 use ringbeat_common::limits::NODES_MAX;
-use ringbeat_config::{CONFIG_PATH, Config, Node};
+use ringbeat_config::{CONFIG_PATH, Config, Node, NodeAddress, Port};
 use ringbeat_control::{ChangedKey, QuorumReport};
 use ringbeat_core::membership::VoterOverlap;
 use ringbeat_core::quorum::Voters;
@@ -52,6 +52,7 @@ pub(super) fn node_list_edit(
     config: &Config,
     quorum: &QuorumReport,
     machines: &[NodeFacts],
+    found_ports: &[Vec<Port>],
 ) -> Result<NodeListEdit, SetupError> {
     let mut edit = NodeListEdit::default();
     let mut role = request.role;
@@ -81,7 +82,7 @@ pub(super) fn node_list_edit(
     }
     let mut taken: Vec<u8> =
         config.nodes().iter().map(Node::id).chain(quorum.nodes.iter().map(|it| it.id)).collect();
-    for machine in machines {
+    for (machine, found) in machines.iter().zip(found_ports) {
         let voter = quorum.nodes.iter().find(|node| is_named(&node.name, &machine.name));
         if let Some(voter) = voter.filter(|voter| !request.remove.contains(&voter.name)) {
             let help =
@@ -99,8 +100,24 @@ pub(super) fn node_list_edit(
         taken.push(id);
         let (votes, witness) = role.unwrap_or((1, false));
         let name = listed.map_or(machine.name.as_str(), Node::name).to_owned();
-        let addresses = addresses(&request.entry.addresses, config, listed, machine)?;
-        edit.add.push(NodeEntry { id, name, addresses, votes, witness });
+        // A rebuilt machine may have other names for its ports.
+        let kept = listed
+            .into_iter()
+            .flat_map(Node::ports)
+            .filter(|port| found.iter().all(|new| new.link != port.link));
+        let mut ports: Vec<Port> = kept.chain(found).cloned().collect();
+        ports.sort_by_key(|port| port.link);
+        let mut entry = NodeEntry { id, name, addresses: Vec::new(), votes, witness, ports };
+        entry.addresses = addresses(&request.entry.addresses, config, listed, machine, &entry)?;
+        let is_on = |port: &Port| {
+            config
+                .links()
+                .iter()
+                .zip(&entry.addresses)
+                .any(|(link, address)| link.id() == port.link && address != NodeAddress::ABSENT)
+        };
+        entry.ports = entry.ports.iter().filter(|port| is_on(port)).cloned().collect();
+        edit.add.push(entry);
     }
     Ok(edit)
 }
@@ -118,24 +135,34 @@ fn addresses(
     config: &Config,
     listed: Option<&Node>,
     machine: &NodeFacts,
+    entry: &NodeEntry,
 ) -> Result<Vec<String>, SetupError> {
     let count = config.links().len();
-    let help = format!("configure the address there, or give --address once for each link ({count})");
+    let help = format!(
+        "configure the address there, or give --address once for each link ({count}), with - for a link that the node is not on"
+    );
     let fault = |what: String| SetupError::new(ErrorKind::Links, format!("{}: {what}", machine.name), &help);
     if !given.is_empty() {
         let wrong_count = || fault(format!("{} addresses were given", given.len()));
         return (given.len() == count).then(|| given.to_vec()).ok_or_else(wrong_count);
     }
     let links = config.links().iter().enumerate();
+    let has_port = |link: &ringbeat_config::Link| entry.ports.iter().any(|port| port.link == link.id());
     let address = |(index, link): (usize, &ringbeat_config::Link)| match listed.map(|it| it.address_on(index))
     {
         Some(address)
-            if address.ip().is_some_and(|ip| machine.addresses.iter().all(|own| own.ip() != ip)) =>
+            if !has_port(link)
+                && address.ip().is_some_and(|ip| machine.addresses.iter().all(|own| own.ip() != ip)) =>
         {
             Err(fault(format!("no interface has {address}, the node's address on link {}", link.id())))
         }
         Some(address) => Ok(address.to_string()),
+        None if has_port(link) => super::new_ports::address_for(config, index, entry.id)
+            .map(|address| address.to_string())
+            .ok_or_else(|| fault(format!("the address with its id is not free on link {}", link.id()))),
         None => edit::address_on(config, index, link, &machine.addresses)
+            // A server that lacks a link is more likely a mistake, so it needs `--address -`.
+            .or_else(|| entry.witness.then(|| NodeAddress::ABSENT.to_owned()))
             .ok_or_else(|| fault(format!("no address fits link {}", link.id()))),
     };
     links.map(address).collect()

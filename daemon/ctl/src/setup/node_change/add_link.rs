@@ -1,0 +1,280 @@
+//! `ringbeat cluster add-link`: finds new links between the nodes of a running cluster, and reloads all nodes with them.
+//!
+//! A link that only some nodes have yet harms nothing. This node's file is written first, so a second run finds the link there
+//! and completes the change.
+
+use clap::Args;
+use ringbeat_common::limits::LINKS_MAX;
+use ringbeat_config::{CONFIG_PATH, Config, KeyChange};
+use ringbeat_control::{ChangedKey, DetailedLinkReport, EdgeState, QuorumReport};
+use serde::Serialize;
+
+use super::super::error::{ErrorKind, SetupError};
+use super::super::links::{self, PlannedLink};
+use super::super::options::LinkSelector;
+use super::super::shell::{NodeShell, on_all};
+use super::super::survey::{self, NodeFacts};
+use super::super::verify::ask;
+use super::super::wiring::{self, Cabling, Consent};
+use super::super::{confirm, plan as setup_plan, port_links};
+use super::link_edit::{self, NewLink};
+use super::member::Member;
+use super::options::CommonOptions;
+use super::plan::refusal;
+use super::{POLL_INTERVAL, checked_host, connect, usage};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::poll;
+use crate::table::one_line;
+
+#[derive(Debug, Args)]
+pub(crate) struct AddLinkOptions {
+    /// The new link, by CIDR or interface name; can be repeated [default: all unused ports].
+    #[arg(long = "link", value_name = "NETWORK|INTERFACE")]
+    links: Vec<LinkSelector>,
+    /// Let the daemons set the new NICs for low latency.
+    #[arg(long)]
+    tune: bool,
+    #[command(flatten)]
+    common: CommonOptions,
+}
+
+/// The result, as `-o json` prints it.
+#[derive(Serialize)]
+struct AddLinkReport {
+    /// `planned` or `done`.
+    outcome: &'static str,
+    cluster: String,
+    /// The ids of the new links.
+    links: Vec<u8>,
+    /// Of ringbeat.toml on the node that runs the command.
+    changes: Vec<ChangedKey>,
+    notes: Vec<String>,
+    /// The new text of that file.
+    config: String,
+}
+
+pub(crate) fn run(output: Output, options: &AddLinkOptions) -> Result<Exit, Failure> {
+    let mut members: Vec<Member> = survey_members(output, &options.common)?;
+    let own: usize = members[0].config.me();
+    members[..=own].rotate_left(1);
+    let mut new: Vec<NewLink> = unfinished(&mut members, own)?;
+    let mut notes: Vec<String> = Vec::new();
+    if new.is_empty() {
+        new = find_links(output, options, &mut members, own, &mut notes)?;
+    }
+    let edits: Vec<(String, Config)> =
+        SetupError::collect(members.iter().map(|member| edited(member, &new)))?;
+    let changes = members[own].config.changes_to(&edits[own].1).into_iter();
+    let report = AddLinkReport {
+        outcome: if options.common.check { "planned" } else { "done" },
+        cluster: members[own].config.cluster().name().to_owned(),
+        links: new.iter().map(|link| link.id).collect(),
+        changes: changes.map(|KeyChange { key, before, after }| ChangedKey { key, before, after }).collect(),
+        notes,
+        config: edits[own].0.clone(),
+    };
+    let names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
+    output.narrate(|screen| {
+        let table: String =
+            setup_plan::link_table(&names, new.iter().map(|link| (link.id, &link.planned)), screen);
+        let notes: String = report.notes.iter().map(|note| format!("note: {}\n", one_line(note))).collect();
+        format!("\n{table}\nwill write ringbeat.toml and reload ringbeatd on {}\n{notes}\n", names.join(", "))
+    });
+    if !options.common.check {
+        if !options.common.yes {
+            confirm(output)?;
+        }
+        apply(output, &mut members, own, &edits)?;
+        wait(output, &mut members, &report.links, &options.common)?;
+    }
+    output.value(&report, |report, _| {
+        let ids: Vec<String> = report.links.iter().map(u8::to_string).collect();
+        match (options.common.check, &ids[..]) {
+            (true, _) => "Nothing was changed (--check).\n".to_owned(),
+            (false, [id]) => format!("Link {id} is up. Next, run `ringbeat cluster qualify`.\n"),
+            (false, _) => {
+                format!("The links {} are up. Next, run `ringbeat cluster qualify`.\n", ids.join(", "))
+            }
+        }
+    })?;
+    Ok(Exit::Fine)
+}
+
+/// This node, and then the others in the order of their ids.
+fn survey_members(output: Output, common: &CommonOptions) -> Result<Vec<Member>, SetupError> {
+    let local = "localhost".parse().map_err(|help: &str| usage(help.to_owned()))?;
+    let is_of_links =
+        |key: &str| key.starts_with("link.") || key.ends_with(".addresses") || key.ends_with(".ports");
+    let mut own: Member = Member::survey_during(NodeShell::open(&local, true, true)?, is_of_links)?;
+    let quorum: QuorumReport = ask(&mut own.shell, "quorum")?;
+    if quorum.change.is_some() {
+        return Err(refusal("a change of nodes, votes or timeouts is not complete", "see `ringbeat quorum`"));
+    }
+    let others = own.config.nodes().iter().filter(|node| node.id() != own.config.own().id()).map(|node| {
+        let shell: NodeShell = connect(output, &common.login(node.name()).map_err(usage)?)?;
+        let member: Member = Member::survey_during(checked_host(shell, node.name())?, is_of_links)?;
+        let names = |config: &Config| {
+            config.nodes().iter().map(|node| (node.id(), node.name().to_owned())).collect::<Vec<_>>()
+        };
+        if member.config.cluster().name() != own.config.cluster().name()
+            || names(&member.config) != names(&own.config)
+        {
+            let message: String =
+                format!("{}: the nodes in {CONFIG_PATH} differ from those on {}", member.name, own.name);
+            return Err(refusal(message, "make the files agree, and run `ringbeat reload` on the nodes"));
+        }
+        Ok(member)
+    });
+    let others: Vec<Member> = SetupError::collect(others)?;
+    Ok([own].into_iter().chain(others).collect())
+}
+
+/// The links of this node's file that an interrupted run has not brought to every daemon.
+fn unfinished(members: &mut [Member], own: usize) -> Result<Vec<NewLink>, SetupError> {
+    let mut missing: Vec<u8> = Vec::new();
+    let config: Config = members[own].config.clone();
+    for (position, member) in members.iter_mut().enumerate() {
+        let running: Vec<DetailedLinkReport> = ask(&mut member.shell, "link")?;
+        for (index, link) in config.links().iter().enumerate() {
+            let is_written: bool = member.config.links().iter().any(|known| known.id() == link.id());
+            let is_idle: bool =
+                config.nodes()[position].is_on(index) && running.iter().all(|known| known.id != link.id());
+            missing.extend((!is_written || is_idle).then_some(link.id()));
+        }
+    }
+    let indexes = (0..config.links().len()).filter(|index| missing.contains(&config.links()[*index].id()));
+    let copy = |index: usize| {
+        NewLink::copy_of(&members[own].text, &config, index).ok_or_else(|| {
+            let message: String = format!("link {} is not in force on all nodes", config.links()[index].id());
+            refusal(message, format!("make {CONFIG_PATH} agree, and run `ringbeat reload` on the nodes"))
+        })
+    };
+    indexes.map(copy).collect()
+}
+
+fn find_links(
+    output: Output,
+    options: &AddLinkOptions,
+    members: &mut [Member],
+    own: usize,
+    notes: &mut Vec<String>,
+) -> Result<Vec<NewLink>, Failure> {
+    let (config, text): (Config, String) = (members[own].config.clone(), members[own].text.clone());
+    let mut shells: Vec<&mut NodeShell> = members.iter_mut().map(|member| &mut member.shell).collect();
+    let nodes: Vec<NodeFacts> = on_all(&mut shells, |position, shell| {
+        let mut facts: NodeFacts = survey::network(shell)?;
+        config.nodes()[position].name().clone_into(&mut facts.name);
+        // An interface carries one link.
+        let links: Vec<DetailedLinkReport> = ask(shell, "link")?;
+        let is_taken =
+            |name: &str| links.iter().any(|link| link.interface.split(',').any(|used| used == name));
+        facts.addresses.retain(|address| !is_taken(&address.interface));
+        facts.ports.ports.retain(|port| !is_taken(&port.name));
+        Ok(facts)
+    })?;
+    let consent: Consent = Consent::of(options.common.yes, options.common.check);
+    let cabling: Cabling = wiring::survey(output, &mut shells, &nodes, &options.links, consent)?;
+    let ids: Vec<u8> = config.nodes().iter().map(ringbeat_config::Node::id).collect();
+    let networks: Vec<ipnet::IpNet> =
+        config.links().iter().filter_map(ringbeat_config::Link::network).collect();
+    let wired: Vec<PlannedLink> =
+        port_links::plan(config.cluster().name(), &nodes, &ids, &cabling.links, &networks);
+    let planned: Vec<PlannedLink> = links::choose_further(&nodes, &options.links, wired)?;
+    if planned.is_empty() {
+        let help: &str = "cable two or more nodes, or name a network that they share with --link";
+        let error = SetupError::new(ErrorKind::Links, "no unused ports connect the nodes", help);
+        return Err(error.quoting(&cabling.notes.join("\n")).into());
+    }
+    *notes = cabling.notes;
+    if planned.iter().any(|link| link.is_dedicated() && !link.has_ports()) {
+        notes.push("attaching XDP or tuning can reset these NICs, which interrupts other traffic on them for some seconds".to_owned());
+    }
+    let free: Vec<u8> =
+        (0..LINKS_MAX as u8).filter(|id| config.links().iter().all(|link| link.id() != *id)).collect();
+    if planned.len() > free.len() {
+        let message: String =
+            format!("found {} new links, and a cluster has at most {LINKS_MAX} in all", planned.len());
+        return Err(refusal(message, "choose fewer with --link, or remove a link first").into());
+    }
+    let new = planned
+        .into_iter()
+        .zip(free)
+        .map(|(planned, id)| NewLink::new(id, planned, options.tune, &text, &config));
+    Ok(new.collect())
+}
+
+fn edited(member: &Member, new: &[NewLink]) -> Result<(String, Config), SetupError> {
+    let text: String = link_edit::with_links(&member.text, &member.config, new).map_err(|why| {
+        refusal(
+            format!("{}: cannot edit {CONFIG_PATH}: {why}", member.name),
+            "edit it by hand, and run `ringbeat reload`",
+        )
+    })?;
+    let config: Config = Config::parse(&text, CONFIG_PATH, Some(&member.name)).map_err(|error| {
+        SetupError::new(
+            ErrorKind::Invalid,
+            format!("{}: the new file would be invalid: {error}", member.name),
+            error.help(),
+        )
+    })?;
+    Ok((text, config))
+}
+
+/// Writes all files, takes them back if a daemon would refuse its own, and reloads.
+fn apply(
+    output: Output,
+    members: &mut [Member],
+    own: usize,
+    edits: &[(String, Config)],
+) -> Result<(), SetupError> {
+    SetupError::collect(members.iter_mut().map(Member::check_unchanged))?;
+    output.narrate(|_| "Writing files\n".to_owned());
+    let order: Vec<usize> =
+        [own].into_iter().chain((0..members.len()).filter(|position| *position != own)).collect();
+    for &position in &order {
+        members[position].write(&edits[position].0)?;
+    }
+    if let Err(error) = SetupError::collect(members.iter_mut().map(|member| member.reload(true))) {
+        for &position in order.iter().rev() {
+            let before: String = members[position].text.clone();
+            members[position].write(&before)?;
+        }
+        return Err(error);
+    }
+    for member in members {
+        output.narrate(|_| format!("Reloading {}\n", member.name));
+        member.reload(false)?;
+    }
+    Ok(())
+}
+
+fn wait(
+    output: Output,
+    members: &mut [Member],
+    ids: &[u8],
+    common: &CommonOptions,
+) -> Result<(), SetupError> {
+    output.narrate(|_| "Waiting for heartbeats on the new links\n".to_owned());
+    let mut problems: String = String::new();
+    let is_up: bool = poll::until::<SetupError>(common.wait.0, POLL_INTERVAL, || {
+        problems.clear();
+        for member in members.iter_mut() {
+            let links: Vec<DetailedLinkReport> = ask(&mut member.shell, "link")?;
+            for link in links.iter().filter(|link| ids.contains(&link.id)) {
+                for peer in link.peers.iter().filter(|peer| peer.state != EdgeState::Up) {
+                    problems += &format!("{} does not hear {} on link {}\n", member.name, peer.name, link.id);
+                }
+            }
+        }
+        Ok(problems.is_empty())
+    })?;
+    if is_up {
+        return Ok(());
+    }
+    let message: String =
+        format!("the new links are configured, and not up after {} s", common.wait.0.as_secs());
+    let help: &str = "open their UDP ports in the firewall, and check `ringbeat link` on each node; the daemons keep trying";
+    Err(SetupError::new(ErrorKind::NoQuorum, message, help).quoting(&problems))
+}
