@@ -199,7 +199,9 @@ impl DebianGuest {
             // A relative path, because that of a socket is limited to 107 bytes.
             .args(["-qmp", &format!("unix:n{}.qmp,server=on,wait=off", self.node)])
             .current_dir(self.disk.parent().context("the disk has no directory")?)
-            .args(network::nic_options(self.node))
+            .args(network::nic_options(self.node, network.has_spare_nics))
+            // Tuning a NIC moves its interrupts to another CPU.
+            .args(network.has_spare_nics.then_some(["-smp", "2"]).into_iter().flatten())
             .stderr(File::options().create(true).append(true).open(&self.console)?);
         let mut qemu = BoundChild::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
         let output = host::lines_of(qemu.0.stdout.take().context("QEMU has no output")?);

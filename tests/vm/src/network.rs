@@ -17,7 +17,7 @@ pub(crate) const CLIENT_IP: &str = "10.78.0.254";
 const MAC_PREFIX: &str = "52:54:00:77";
 
 /// The NICs of each guest: QEMU's device and the bridge. `guest/network` names them in this order.
-const NICS: [(&str, &str); 8] = [
+const NICS: [(&str, &str); 10] = [
     ("virtio-net-pci", CLIENT_BRIDGE),
     ("virtio-net-pci", "heartbeat"),
     ("e1000", "e1000"),
@@ -26,12 +26,18 @@ const NICS: [(&str, &str); 8] = [
     ("virtio-net-pci", "bonded"),
     ("virtio-net-pci", "trunk"),
     ("virtio-net-pci", "jumbo"),
+    ("e1000e", "switch-a"),
+    ("e1000e", "switch-b"),
 ];
+/// The indexes of the NICs that a guest leaves unconfigured.
+const SPARE_NICS: [usize; 2] = [8, 9];
 
 /// The namespace, which lasts as long as this value.
 #[derive(Debug)]
 pub(crate) struct TestNetwork {
     holder: BoundChild,
+    /// From the next boot, a guest has only lan0 and the spare NICs. Otherwise it has all others.
+    pub(crate) has_spare_nics: bool,
 }
 
 impl TestNetwork {
@@ -57,7 +63,7 @@ impl TestNetwork {
         // A bridge otherwise takes its MAC address from a port.
         script += &format!("ip link set {CLIENT_BRIDGE} address {MAC_PREFIX}:00:fe\n");
         script += &format!("ip address add {CLIENT_IP}/24 dev {CLIENT_BRIDGE}\n");
-        let network = Self { holder };
+        let network = Self { holder, has_spare_nics: false };
         host::run(network.command().args(["sh", "-ec", &script]))?;
         Ok(network)
     }
@@ -66,6 +72,15 @@ impl TestNetwork {
     pub(crate) fn connect_heartbeat(&self, node: usize, is_connected: bool) -> Result<()> {
         let state = if is_connected { "up" } else { "down" };
         host::run(self.command().args(["ip", "link", "set", &tap(node, 1), state])).map(drop)
+    }
+
+    /// Plugs the cables of a guest's spare NICs in, each into its own switch or into the other.
+    pub(crate) fn plug_spare_nics(&self, node: usize, are_crossed: bool) -> Result<()> {
+        let [one, other] = SPARE_NICS;
+        for (nic, switch) in SPARE_NICS.into_iter().zip(if are_crossed { [other, one] } else { SPARE_NICS }) {
+            host::run(self.command().args(["ip", "link", "set", &tap(node, nic), "master", NICS[switch].1]))?;
+        }
+        Ok(())
     }
 
     /// The command line up to a program that runs in the namespace.
@@ -83,16 +98,19 @@ fn tap(node: usize, index: usize) -> String {
 }
 
 /// QEMU's options for the NICs of one guest.
-pub(crate) fn nic_options(node: usize) -> impl Iterator<Item = String> {
-    NICS.iter().enumerate().flat_map(move |(index, (device, _))| {
-        [
-            "-netdev".to_owned(),
-            format!("tap,id=nic{index},ifname={},script=no,downscript=no", tap(node, index)),
-            "-device".to_owned(),
-            // No boot ROM: the guests do not boot from the network.
-            format!("{device},netdev=nic{index},mac={MAC_PREFIX}:{index:02}:{node:02},romfile="),
-        ]
-    })
+pub(crate) fn nic_options(node: usize, has_spare_nics: bool) -> impl Iterator<Item = String> {
+    let is_fitted = move |index: usize| index == 0 || SPARE_NICS.contains(&index) == has_spare_nics;
+    NICS.iter().enumerate().filter(move |(index, _)| is_fitted(*index)).flat_map(
+        move |(index, (device, _))| {
+            [
+                "-netdev".to_owned(),
+                format!("tap,id=nic{index},ifname={},script=no,downscript=no", tap(node, index)),
+                "-device".to_owned(),
+                // No boot ROM: the guests do not boot from the network.
+                format!("{device},netdev=nic{index},mac={MAC_PREFIX}:{index:02}:{node:02},romfile="),
+            ]
+        },
+    )
 }
 
 /// The guests that answered, in order, from the output of busybox's arping. Announcements are not answers.

@@ -16,7 +16,7 @@ const TUTORIAL_PACKAGES: &str =
 /// For the other groups, which run only on Debian 12 on x86-64.
 const OTHER_PACKAGES: &str = "pacemaker,pacemaker-cli-utils,resource-agents,corosync-notifyd,init-system-helpers,\
      drbd-utils,nfs-kernel-server,e2fsprogs,psmisc,dlm-controld,gfs2-utils,sbd,fence-agents,keepalived,\
-     rpm,ansible-core";
+     rpm,ansible-core,ethtool";
 const CUSTOMIZE: &str = include_str!("../guest/customize");
 const TO_ARM64: &str = include_str!("../guest/to-arm64");
 

@@ -3,6 +3,7 @@
 mod ansible;
 mod bench;
 mod corosync;
+mod dedicated;
 mod drbd;
 mod gfs2;
 mod links;
@@ -45,7 +46,7 @@ struct ScenarioGroup {
     scenarios: &'static [(&'static str, TestStep)],
 }
 
-const GROUPS: [ScenarioGroup; 13] = [
+const GROUPS: [ScenarioGroup; 14] = [
     ScenarioGroup {
         name: "tutorial",
         new_guests: None,
@@ -197,6 +198,19 @@ const GROUPS: [ScenarioGroup; 13] = [
             ("ansible-upgrade", ansible::upgrade),
         ],
     },
+    ScenarioGroup {
+        name: dedicated::GROUP,
+        new_guests: Some(GuestClock::Host),
+        set_up: dedicated::set_up,
+        scenarios: &[
+            ("dedicated-trace", dedicated::trace),
+            ("dedicated-advice", dedicated::advice),
+            ("dedicated-tune", dedicated::tune),
+            ("dedicated-idle", dedicated::idle_states),
+            ("dedicated-crossed", dedicated::crossed_cables),
+            ("dedicated-reboot", dedicated::reboot),
+        ],
+    },
 ];
 
 /// The options of a run with Debian guests.
@@ -214,7 +228,7 @@ pub(crate) struct ScenarioOptions {
     /// 5.10, 6.1, 6.12, arm64, mixed or the name of a Debian kernel package; may be repeated
     #[arg(long, default_values = ["6.1", "6.12"])]
     kernel: Vec<String>,
-    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, outages, lvs, takeover, rpm, ansible) or scenarios, separated by commas
+    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, outages, lvs, takeover, rpm, ansible, dedicated) or scenarios, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
     /// Keep the guests running at the end, and run lines such as `n1 ringbeat status` from standard input
@@ -266,6 +280,8 @@ pub(crate) fn run(cache: &CacheDirectory, options: &ScenarioOptions, report: &mu
         let logs = cache.path().join("logs").join(kernel.replace('/', "_"));
         let mut cluster = TestCluster::new(cache, &media, kernel, &logs)?;
         cluster.clock = options.groups().next().and_then(|group| group.new_guests).unwrap_or_default();
+        cluster.network.has_spare_nics =
+            options.groups().next().is_some_and(|group| group.name == dedicated::GROUP);
         println!("Linux {}, logs in {}", cluster.boot.kernel.release, logs.display());
         if report.record(&format!("{kernel} boot"), cluster.power_on()) {
             run_groups(&mut cluster, kernel, options, report)?;
@@ -293,6 +309,7 @@ fn run_groups(
             .scenarios
             .iter()
             .filter(|(name, _)| options.is_chosen(group.name) || options.is_chosen(name));
+        cluster.network.has_spare_nics = group.name == dedicated::GROUP;
         let reset = match group.new_guests {
             _ if !is_used => Ok(()),
             Some(clock) => cluster.replace_guests(clock),

@@ -54,7 +54,7 @@ impl FullPart {
                     on_release_build(budget::RELEASES, "releases");
                 }
             }
-            Self::VmInstall => _ = runner.guests(budget::VM_INSTALL, "tutorial,tarball,links"),
+            Self::VmInstall => _ = runner.guests(budget::VM_INSTALL, "tutorial,tarball,links,dedicated"),
             Self::VmNics => {
                 for (phase, kernel) in budget::VM_NICS {
                     runner.vm(phase, &["lab", "--kernel", kernel, "--", "e2e", "--set", "nics"]);

@@ -12,9 +12,8 @@ use crate::cluster::{NODES, TestCluster};
 /// The modes that a link may be in.
 pub(super) type LinkModes = &'static [&'static str];
 pub(super) const IN_KERNEL: LinkModes = &["native", "generic", "tc"];
-const TC: LinkModes = &["tc"];
+pub(super) const TC: LinkModes = &["tc"];
 const NATIVE: LinkModes = &["native"];
-const GENERIC: LinkModes = &["generic"];
 pub(super) const SOCKET: LinkModes = &["socket"];
 
 /// The networks 10.77.0.0/24 and up that `guest/network` configures.
@@ -108,7 +107,7 @@ fn native_since(cluster: &TestCluster, version: [u32; 2], before: LinkModes) -> 
 }
 
 fn vmxnet3_modes(cluster: &TestCluster) -> LinkModes {
-    native_since(cluster, [6, 6], GENERIC)
+    native_since(cluster, [6, 6], TC)
 }
 
 pub(super) fn virtio(cluster: &mut TestCluster) -> Result<()> {
@@ -116,7 +115,7 @@ pub(super) fn virtio(cluster: &mut TestCluster) -> Result<()> {
 }
 
 pub(super) fn e1000(cluster: &mut TestCluster) -> Result<()> {
-    wait_until_answered(cluster, "e1000", GENERIC)
+    wait_until_answered(cluster, "e1000", TC)
 }
 
 pub(super) fn vmxnet3(cluster: &mut TestCluster) -> Result<()> {
@@ -125,7 +124,12 @@ pub(super) fn vmxnet3(cluster: &mut TestCluster) -> Result<()> {
 
 /// vmxnet3 forgets its XDP program when it is reset, while the kernel still lists the program.
 pub(super) fn vmxnet3_down_up(cluster: &mut TestCluster) -> Result<()> {
-    survives(cluster, "vmxnet3", IN_KERNEL, "ip link set vmxnet3 down; ip link set vmxnet3 up")
+    let change: &str = "ip link set vmxnet3 down; ip link set vmxnet3 up; cat /sys/class/net/vmxnet3/carrier_down_count >/run/losses";
+    survives(cluster, "vmxnet3", IN_KERNEL, change)?;
+    cluster
+        .run(CHANGED, "diff /run/losses /sys/class/net/vmxnet3/carrier_down_count")
+        .map(drop)
+        .context("the repair has reset the link")
 }
 
 pub(super) fn vmxnet3_mtu(cluster: &mut TestCluster) -> Result<()> {
