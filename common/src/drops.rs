@@ -33,11 +33,13 @@ pub enum Drop {
     Replayed = 10,
     /// It carries a stamp of ours that lies in our future.
     FutureStamp = 11,
+    /// A benchmark has silenced this node. This is checked before the version.
+    Silenced = 12,
 }
 
 impl Drop {
     /// All reasons, in the order of their counters.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Version,
         Self::Malformed,
         Self::Foreign,
@@ -50,6 +52,7 @@ impl Drop {
         Self::TargetIncarnation,
         Self::Replayed,
         Self::FutureStamp,
+        Self::Silenced,
     ];
 
     /// The name under which the commands show it.
@@ -67,6 +70,7 @@ impl Drop {
             Self::TargetIncarnation => "target_incarnation",
             Self::Replayed => "replayed",
             Self::FutureStamp => "future_stamp",
+            Self::Silenced => "silenced",
         }
     }
 }

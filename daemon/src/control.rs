@@ -16,6 +16,7 @@ use ringbeat_control::{
     QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status,
     TestReport, code, encode,
 };
+use ringbeat_core::failover::inspection::MemberRequest;
 use ringbeat_core::node::messages::ToController;
 use ringbeat_mailbox::{Mailbox, Sender, TrySendError, Wake, mailbox};
 use serde::Serialize;
@@ -29,6 +30,7 @@ use crate::frontend::events::{self, EventHub};
 use crate::frontend::snapshot::{self, SnapshotPublisher, SnapshotReader};
 use crate::keys::{KeySource, Keys};
 use crate::messages::{FailoverDoor, StateDoor};
+use crate::meter::{Meter, histograms};
 use crate::plane::load::chain;
 use crate::read_only::{self, ReadOnlyAccess};
 use crate::reload::Reloader;
@@ -155,6 +157,7 @@ struct Door {
     reloader: Option<Arc<Reloader>>,
     successor: SuccessorCheck,
     failover: FailoverDoor,
+    meter: Meter,
     snapshots: SnapshotReader,
 }
 
@@ -171,7 +174,7 @@ pub fn start(
     keys: KeySource,
     state: StateDoor,
     (validator, reloader, successor): (ProposalValidator, Option<Reloader>, SuccessorCheck),
-    failover: FailoverDoor,
+    (failover, meter): (FailoverDoor, Meter),
     wake: &Wake,
 ) -> io::Result<Asks> {
     let (queue, asked) = mailbox(QUEUE_MAX, Some(wake));
@@ -189,6 +192,7 @@ pub fn start(
         reloader,
         successor,
         failover,
+        meter,
         snapshots: snapshots.clone(),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -294,7 +298,10 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
                         Some(access) => Some(access.inspection.lock().await),
                         None => None,
                     };
-                    let report = door.failover.inspect(wanted).await;
+                    let report = match wanted {
+                        MemberRequest::Measure(text) => door.meter.serve(text, &door.failover).await,
+                        wanted => door.failover.inspect(wanted).await,
+                    };
                     drop(turn);
                     write(stream, &Response::from(report)).await?;
                     continue;
@@ -499,7 +506,10 @@ async fn follow(
 
 async fn sample(door: &Door) -> Result<NodeSample, ErrorReply> {
     match ask(door, Request::Snapshot { follow: false }).await {
-        Reply::Sample(sample) => Ok(*sample),
+        Reply::Sample(mut sample) => {
+            histograms::add(&mut sample, door.meter.cells());
+            Ok(*sample)
+        }
         Reply::Error(error) => Err(error),
         _ => Err(ErrorReply::new(code::INTERNAL, "the main loop sent an unexpected reply")),
     }

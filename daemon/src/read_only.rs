@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
+use ringbeat_admin::measure::MeasureRequest;
 use ringbeat_admin::redact::Redactor;
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{DiscoveryStep, ErrorReply, Request, Response, code, encode};
@@ -51,6 +52,11 @@ pub(crate) fn permit(request: ClientRequest) -> Result<ClientRequest, ErrorReply
             | Request::Failover
             | Request::Discovery { step: DiscoveryStep::Show },
         ) => Ok(request),
+        ClientRequest::Members(MemberRequest::Measure(text))
+            if MeasureRequest::decode(text).is_some_and(|request| request.is_read_only()) =>
+        {
+            Ok(request)
+        }
         _ => Err(ErrorReply::new(code::DENIED, format!("the group {GROUP} has read-only access"))),
     }
 }

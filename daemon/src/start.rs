@@ -35,6 +35,7 @@ use crate::identity::{self, ClusterIdentity};
 use crate::incarnation;
 use crate::keys::{KeySource, Keys};
 use crate::messages::{FailoverDoor, FailoverMessage, inbox};
+use crate::meter::Meter;
 use crate::netlink::{Found, Netlink};
 use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::pacemaker::Pacemaker;
@@ -213,7 +214,10 @@ fn start_daemon(
         control: config.cluster().control().to_owned(),
         state: config.cluster().state().to_owned(),
     };
+    let meter = Meter::start(Arc::clone(&running), plane.cell_reader())
+        .map_err(|error| Refusal::because(Exit::Failed, format!("cannot start the meter thread: {error}")))?;
     let seat = Seat {
+        meter: meter.clone(),
         config: &config,
         in_force,
         door: door.clone(),
@@ -255,8 +259,9 @@ fn start_daemon(
         turn: Mutex::default(),
     };
     let changes = (validator, Some(reloader), successor);
-    let asks = control::start(socket, events, source, ring.state().clone(), changes, door.clone(), &wake)
-        .map_err(|error| {
+    let asks =
+        control::start(socket, events, source, ring.state().clone(), changes, (door.clone(), meter), &wake)
+            .map_err(|error| {
             Refusal::because(
                 Exit::Failed,
                 format!("cannot open the control socket {}: {error}", socket.display()),

@@ -12,36 +12,52 @@ use ringbeat_common::drops::Drop;
 use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::{self, Whole};
 use ringbeat_common::limits::cell;
+use ringbeat_common::trace::Verdict;
 
 use crate::heartbeat::{SOURCE, address, sum};
 use crate::ingress::Ingress;
-use crate::{Outcome, atomic, clock, maps};
+use crate::trace::FrameResult;
+use crate::{atomic, clock, maps};
 
 /// Completes a probe; everything else passes untouched.
 #[inline(always)]
-pub(crate) fn send(ctx: &TcContext) -> Outcome {
-    let Some(place) = ctx.locate() else { return Outcome::Pass };
-    let Some(link) = maps::LINKS.get(u32::from(place.link)) else { return Outcome::Pass };
+pub(crate) fn send(ctx: &TcContext) -> FrameResult {
+    let sent: FrameResult = Verdict::Sent.into();
+    let Some(place) = ctx.locate() else { return sent };
+    let Some(link) = maps::LINKS.get(u32::from(place.link)) else { return sent };
     let is_own = ctx.ifindex() == maps::LOOPBACK
         || ctx.ifindex() == link.interface() && address(ctx, place, SOURCE).is_some_and(maps::is_own_address);
     if !is_own || link.port != u32::from(place.port) {
-        return Outcome::Pass;
+        return sent;
     }
     let mut room = core::mem::MaybeUninit::uninit();
     let frame = crate::ingress::empty_frame(&mut room);
     if ctx.load_frame(place.udp + 8, frame).is_none() || frame.kind() != Kind::Probe as u8 {
-        return Outcome::Pass;
+        return sent;
     }
     let on_link = u32::from(place.link);
     let before = if place.ipv6 { sum(frame) } else { 0 };
     if complete(frame).is_none() {
-        return Outcome::Dropped(Drop::Closed, on_link);
+        return unsent(Drop::Closed, on_link);
+    }
+    // Only now, so that the probe counts as unanswered, and this node's own timer finds its peers silent.
+    if maps::is_silent() {
+        return unsent(Drop::Silenced, on_link);
     }
     if place.ipv6 {
         ctx.update_checksum(place.udp + 6, before, sum(frame));
     }
-    ctx.store_frame(place.udp + 8, frame)
-        .map_or(Outcome::Dropped(Drop::Malformed, on_link), |()| Outcome::Pass)
+    if ctx.store_frame(place.udp + 8, frame).is_none() {
+        return unsent(Drop::Malformed, on_link);
+    }
+    sent
+}
+
+/// Counts a probe that does not leave.
+#[inline(always)]
+fn unsent(reason: Drop, link: u32) -> FrameResult {
+    maps::count_drop(link, reason);
+    FrameResult::refused(Verdict::Unsent, reason, link)
 }
 
 /// Makes the probe what it is as it leaves, and raises its cell's count; none while the plane is closed, or to a peer without an accepted

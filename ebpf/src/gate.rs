@@ -255,10 +255,11 @@ fn desired(address: &AddressKey) -> Option<Desired> {
         .map(|word| Desired(*word))
 }
 
-/// Whether the node's daemon lives, or is being replaced in time.
+/// Whether the node's daemon lives, or is being replaced in time. In a benchmark's silence it counts as dead.
 #[inline(always)]
 fn is_alive(now_ns: u64) -> bool {
     maps::latch().is_some_and(|latch| !Latch::is_gone(latch.state, latch.handover_until_ns, now_ns))
+        && !maps::is_silent()
 }
 
 /// Whether the gate is open now; and its log. Without table or latch it is closed.
@@ -274,8 +275,9 @@ fn passes_gate(gate: usize, now_ns: u64, received_for: Option<&AddressKey>) -> b
     let is_first = log.is_some_and(|log| unsafe { atomic::load(addr_of!((*log).first_pass_ns)) } == 0);
     // Here the latch is read.
     let (Some(words), Some(latch)) = (maps::lease(), maps::latch()) else { return false };
-    let open =
-        !Latch::is_gone(latch.state, latch.handover_until_ns, now_ns) && lease::is_open(&words, gate, now_ns);
+    let open = !Latch::is_gone(latch.state, latch.handover_until_ns, now_ns)
+        && lease::is_open(&words, gate, now_ns)
+        && !maps::is_silent();
     if !open && received_for.and_then(desired).is_some_and(Desired::is_released) {
         return true;
     }

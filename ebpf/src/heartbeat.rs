@@ -49,6 +49,9 @@ pub(crate) fn receive(ctx: &impl Ingress) -> Outcome {
         return Outcome::Pass;
     }
     let on_link = u32::from(place.link);
+    if maps::is_silent() {
+        return Outcome::Dropped(Drop::Silenced, on_link);
+    }
     match authentic(frame, &node) {
         Err(reason) => return Outcome::Dropped(reason, on_link),
         Ok(Kind::TestProbe | Kind::TestAnswer) => return take_test(ctx, place, frame, &node),

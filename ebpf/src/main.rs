@@ -97,16 +97,9 @@ pub(crate) fn heartbeat_tc(ctx: TcContext) -> i32 {
 #[classifier]
 #[inline(always)]
 pub(crate) fn egress(ctx: TcContext) -> i32 {
-    let (action, result): (i32, FrameResult) = match egress::send(&ctx) {
-        Outcome::Pass | Outcome::Answered => (TCX_NEXT, Verdict::Sent.into()),
-        Outcome::Taken => (TC_ACT_SHOT, Verdict::Unsent.into()),
-        Outcome::Dropped(reason, link) => {
-            maps::count_drop(link, reason);
-            (TC_ACT_SHOT, FrameResult::refused(Verdict::Unsent, reason, link))
-        }
-    };
+    let result: FrameResult = egress::send(&ctx);
     trace::frame::<2>(&ctx, result);
-    action
+    if result.is_refused { TC_ACT_SHOT } else { TCX_NEXT }
 }
 
 /// The gate of leased addresses, towards the wire.

@@ -21,7 +21,7 @@ use ringbeat_common::maps::{
 use ringbeat_common::slot::Slot;
 use ringbeat_common::watch::Watch;
 
-use crate::atomic;
+use crate::{atomic, clock};
 
 pub(crate) const MAPPED: usize = 1024;
 /// `BPF_F_NO_PREALLOC`.
@@ -100,6 +100,9 @@ pub(crate) static SERVICE_CGROUP: Array<[u64; 2], 1, MAPPED> = Array::new();
 /// The ids of the cgroups in which services ran until their stop. Written by the daemon.
 #[btf_map]
 pub(crate) static STOPPED_CGROUPS: HashMap<u64, u8, 4096, NO_PREALLOC> = HashMap::new();
+/// The end of a benchmark's silence; 0 for none. Written by the daemon.
+#[btf_map]
+static SILENCE: Array<u64, 1, MAPPED> = Array::new();
 /// To the daemon.
 #[btf_map]
 pub(crate) static EVENTS: RingBuf<Event, EVENT_RING_BYTES> = RingBuf::new();
@@ -113,6 +116,15 @@ pub(crate) fn note_leader(now_ns: u64) {
         // SAFETY: a valid map value.
         unsafe { atomic::store(beat_ns, now_ns) };
     }
+}
+
+/// Whether a benchmark has silenced this node. Outside a silence no clock is read.
+#[inline(always)]
+pub(crate) fn is_silent() -> bool {
+    let Some(word) = SILENCE.get_ptr(0) else { return false };
+    // SAFETY: a valid map value.
+    let until_ns: u64 = unsafe { atomic::load(word) };
+    until_ns != 0 && clock::now_ns() < until_ns
 }
 
 /// A cell of `WATCHES`.

@@ -29,7 +29,7 @@ static TRACE: Array<u64, TRACE_WORDS> = Array::new();
 #[derive(Clone, Copy)]
 pub(crate) struct FrameResult {
     verdict: Verdict,
-    is_refused: bool,
+    pub(crate) is_refused: bool,
     reason: u8,
     link: u8,
 }

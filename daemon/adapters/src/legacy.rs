@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::inspection::NEEDS_RELEASE_0_3;
+use ringbeat_admin::measure::MEASURE_PREFIX;
 use ringbeat_control::NEEDS_OPTIONAL_INTERFACE;
 use ringbeat_core::failover::inspection::{MemberQuery, MemberRequest, ResourceReload};
 use ringbeat_core::policy::desired::{Desired, Notes, OperationKind, OperationPhase, StoredOperation};
@@ -37,7 +38,7 @@ struct ReloadText {
 /// A request as the text of a validation.
 pub fn encode(request: MemberRequest) -> String {
     match request {
-        MemberRequest::Validate(text) => text,
+        MemberRequest::Validate(text) | MemberRequest::Measure(text) => text,
         MemberRequest::Query(MemberQuery::NodeCheck) => NODE_CHECK.to_owned(),
         MemberRequest::Query(MemberQuery::History(scope)) => {
             format!("{HISTORY}{}", serde_json::json!(history_query(scope)))
@@ -55,6 +56,8 @@ pub fn decode(request: MemberRequest) -> MemberRequest {
         MemberRequest::Query(MemberQuery::NodeCheck)
     } else if let Some(Ok(query)) = text.strip_prefix(HISTORY).map(serde_json::from_str) {
         MemberRequest::Query(MemberQuery::History(history_scope(query)))
+    } else if text.starts_with(MEASURE_PREFIX) {
+        MemberRequest::Measure(text.clone())
     } else if text.starts_with(RELOAD)
         && let Ok(ReloadText { reload_resources, node, signal }) = toml::from_str(text)
     {

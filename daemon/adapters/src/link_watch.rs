@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringbeat_admin::readiness::NetworkFaults;
-use ringbeat_control::EdgeState;
+use ringbeat_admin::silence::{LAST_LINK_MS, PHASE_MAX_MS, SilenceMark};
+use ringbeat_control::{EdgeState, Event};
 use ringbeat_core::detector;
 use ringbeat_core::node::supervisor::Supervisor;
 use ringbeat_core::told::{Told, ToldKind, UpCause};
@@ -26,6 +27,8 @@ pub struct LinkWatch {
     outages: BTreeMap<(u8, u8), VecDeque<u64>>,
     /// By link and slot: since when that member has not been heard.
     silences: BTreeMap<(u8, u8), u64>,
+    /// The node that a benchmark silences, and until when its outages do not count.
+    silenced: Option<(u8, u64)>,
     /// Its findings are reported with the others.
     pub ring_ports: RingPortWatch,
     reported: NetworkFaults,
@@ -38,10 +41,30 @@ impl LinkWatch {
             told.kind,
             ToldKind::LinkUp { cause: UpCause::Recovered | UpCause::Damped } | ToldKind::OwnLinkUp
         );
-        if ends_outage && let Some(link) = told.link {
+        let is_benchmark: bool = self.silenced.is_some_and(|(slot, until_ns)| {
+            told.stamp_ns < until_ns && (slot == own || told.slot == Some(slot))
+        });
+        if ends_outage
+            && !is_benchmark
+            && let Some(link) = told.link
+        {
             let ends: &mut VecDeque<u64> = self.outages.entry((link, told.slot.unwrap_or(own))).or_default();
             ends.push_front(told.stamp_ns);
             ends.truncate(FLAPS);
+        }
+    }
+
+    /// Takes the event of a committed configuration.
+    pub fn note_change(&mut self, event: &Event, names: &EventNames, now_ns: u64) {
+        match SilenceMark::of(event) {
+            Some(SilenceMark::Begin(node)) => {
+                let slot: Option<u8> = names.0.iter().find(|(_, name)| *name == node).map(|(slot, _)| *slot);
+                self.silenced = slot.map(|slot| (slot, now_ns + PHASE_MAX_MS * 1_000_000));
+            }
+            Some(SilenceMark::End) => {
+                self.silenced = self.silenced.map(|(slot, _)| (slot, now_ns + LAST_LINK_MS * 1_000_000));
+            }
+            None => {}
         }
     }
 

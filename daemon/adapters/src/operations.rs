@@ -58,6 +58,9 @@ pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<Opera
             AdminRequest::Refresh(name, node.map(|it| slot_of(&it, controller)).transpose()?)
         }
         Operation::AbortDrill => AdminRequest::AbortDrill,
+        Operation::Silence { node, ms } => {
+            AdminRequest::Silence(controller.nodes().name(slot_of(&node, controller)?), ms)
+        }
         Operation::Drill { resource, node } => {
             let digest = controller.configured().map_or(0, |it| configuration_digest(it));
             AdminRequest::Drill(resource, controller.nodes().name(slot_of(&node, controller)?), digest)
@@ -112,6 +115,10 @@ pub fn overlay(report: &OperationReport, desired: &mut Desired) {
     }
 }
 
+/// The advice where a real failure is refused.
+pub const SAFER_TESTS: &str =
+    "`ringbeat bench` simulates failures, and `ringbeat cluster drill` moves resources cleanly";
+
 /// A cause, the nodes that it is about, its text, and the next step. In both texts, `@` stands for those nodes.
 struct Wording(Cause, u64, String, &'static str);
 
@@ -131,6 +138,10 @@ pub fn report(operation: AdminOperation, name: impl Fn(u8) -> String) -> Operati
         OperationName::Drill(resource, node) => {
             (report.resource, report.instance_node) = (resource, Some(node));
             OperationKind::Drill
+        }
+        OperationName::Silence(node) => {
+            report.instance_node = Some(node);
+            OperationKind::Benchmark
         }
         OperationName::Refresh => OperationKind::Refresh,
         OperationName::RestartResource(resource, node) => {
@@ -170,6 +181,7 @@ fn wait(reason: WaitReason) -> Wording {
         WaitReason::Start(names) => (Cause::NotStarted, 0, format!("the start of {}", list(names))),
         WaitReason::Probe(open) => (Cause::Actions, 0, format!("the probe of {}", places(&open))),
         WaitReason::Actions => (Cause::Actions, 0, "pending actions".to_owned()),
+        WaitReason::Silence(node) => (Cause::Actions, node, "@ to fall silent and return".to_owned()),
         WaitReason::Return => {
             (Cause::NotRestored, 0, "the former nodes to be ready, 60 s at most".to_owned())
         }
@@ -273,6 +285,7 @@ fn refusal(reason: RefusalReason) -> Wording {
         RefusalReason::NotMovable(name, why) => {
             (Cause::Configuration, 0, &format!("{name} cannot move: {why}"), "see `ringbeat explain`")
         }
+        RefusalReason::UnsafeSilence(why) => (Cause::Configuration, 0, &why.clone(), SAFER_TESTS),
         RefusalReason::Busy => (
             Cause::NotReady,
             0,
@@ -333,6 +346,12 @@ fn failure(reason: FailureReason) -> Wording {
         }
         FailureReason::TestFailed => {
             (Cause::NotStarted, "the node has failed the test", "see `ringbeat events`")
+        }
+        FailureReason::NotSilenced(node) => {
+            let text: &str = "@ has not fallen silent, or has not returned in time";
+            let step: &str =
+                "see `ringbeat why @`; all nodes need this release, and @ needs the BPF datapath";
+            return Wording(Cause::NotStarted, node, text.to_owned(), step);
         }
         FailureReason::NotRestored => {
             (Cause::NotRestored, "resources are not back on their former nodes", "see `ringbeat resources`")

@@ -56,6 +56,7 @@ fn snapshot_of(desired: &Desired, status: &Status) -> ClusterSnapshot {
         SnapshotInputs {
             time_ms: 0,
             node: NodeSample {
+                hooks: Default::default(),
                 operations: Vec::new(),
                 status: daemon,
                 quorum,

@@ -27,6 +27,7 @@ mod reload;
 mod ring;
 mod service;
 mod timeout;
+mod timing;
 mod totem;
 mod validate;
 mod wiring;
@@ -54,6 +55,7 @@ pub use crate::profile::{Datapath, Profile};
 pub use crate::reload::{KeyChange, ReloadError, ReloadPlan};
 pub use crate::ring::{Cipher, LinkMode, RING_PORT_BASE, RingConfig};
 pub use crate::service::{Service, unusable};
+pub use crate::timing::Timing;
 pub use crate::totem::Totem;
 pub use crate::wiring::Port;
 

@@ -98,6 +98,13 @@ pub enum Operation {
     },
     /// Fails the step of a drill that is still testing its node, so that the resources return.
     AbortDrill,
+    /// One real failure of a benchmark: the node's kernel falls silent, and the placement is restored afterwards.
+    Silence {
+        /// The node.
+        node: String,
+        /// The length of the silence: two timeouts at least, and 30 s at most.
+        ms: u32,
+    },
     /// Lets the members go on without a majority of nodes or stores.
     Recover {
         /// The nodes that are known to be off. No other node may be absent.
@@ -148,6 +155,7 @@ impl OperationReport {
             OperationKind::Drill => "fencing drill",
             OperationKind::Trial => "trial",
             OperationKind::Takeover => "takeover",
+            OperationKind::Benchmark => "benchmark",
             OperationKind::Unknown => "operation",
         };
         let step = self.next_step.as_ref().map(|it| format!("; {it}")).unwrap_or_default();
@@ -172,6 +180,7 @@ pub enum OperationKind {
     Drill,
     Trial,
     Takeover,
+    Benchmark,
     /// Of a later release.
     #[default]
     #[serde(other)]

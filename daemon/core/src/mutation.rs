@@ -387,4 +387,10 @@ pub enum Mutation {
     ArmingForgotten,
     /// A joining node with more votes at once expels a member that it has not met yet.
     NewcomerDisplaces,
+    /// A node that a benchmark silences has only the configured grace period.
+    SilenceUnprotected,
+    /// Its watchdog is not fed without a lease.
+    SilenceStarves,
+    /// It stays protected although it does not return.
+    SilenceEndless,
 }

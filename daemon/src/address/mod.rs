@@ -3,6 +3,7 @@
 //! It carries out the commands of [`ringbeat_core::node::floating`] in order, and reports their results. Addresses are marked
 //! when they are added. One without the mark is the host's own, and is never changed or removed.
 
+pub(crate) mod announcement;
 pub mod conflict;
 mod ear;
 mod lines;

@@ -215,6 +215,7 @@ impl<'a> Worker<'a> {
         let mut sent = self.lines.announce(address, ifindex);
         // A closed gate fails the send with ENOBUFS.
         if sent.is_ok() {
+            super::announcement::note(address);
             self.resets.announced(address, ifindex);
         }
         if sent.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {

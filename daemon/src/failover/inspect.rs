@@ -27,6 +27,7 @@ use super::Host;
 use super::observer::EngineObserver;
 use super::reading::parse;
 use crate::messages::{FailoverDoor, FailoverMessage, Reply};
+use crate::meter::Meter;
 use crate::sys::clock::boot_ns;
 use ringbeat_core::node::controller::Controller;
 
@@ -40,10 +41,11 @@ pub(super) struct Inspector {
     obstacles: obstacles::ObstacleWatch,
     start_tests: start_test::StartTests,
     observer: EngineObserver,
+    meter: Meter,
 }
 
 impl Inspector {
-    pub(super) fn new(host: Host, door: FailoverDoor) -> Self {
+    pub(super) fn new(host: Host, door: FailoverDoor, meter: Meter) -> Self {
         Self {
             inspecting: BTreeMap::new(),
             host,
@@ -51,6 +53,7 @@ impl Inspector {
             obstacles: obstacles::ObstacleWatch::default(),
             start_tests: start_test::StartTests::default(),
             observer: EngineObserver::default(),
+            meter,
         }
     }
 
@@ -116,6 +119,11 @@ impl Inspector {
                 history::start(self.host.clone(), self.door.clone(), question, members::history_query(scope))
             }
         }
+    }
+
+    pub(super) fn measure(&self, question: Question, text: String) {
+        let door: FailoverDoor = self.door.clone();
+        self.meter.ask(text, move |findings| door.tell(FailoverMessage::Checked { question, findings }));
     }
 
     pub(super) fn validate(&mut self, question: Question, text: &str, node: &mut FailoverNode) {

@@ -39,6 +39,7 @@ pub use self::saved::RestartFiles;
 pub(crate) use self::starts::Starts;
 use self::worker::Worker;
 use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, StateDoor};
+use crate::meter::Meter;
 use crate::network::InterfaceTable;
 use crate::plane::features::KernelSupport;
 use crate::plane::others::{GateFault, GateStarter};
@@ -98,6 +99,8 @@ pub struct Seat<'a> {
     pub homes: Homes,
     /// What this machine can do.
     pub host: Host,
+    /// It answers the members' requests for measurements.
+    pub meter: Meter,
     /// By which a node that has to end itself resets its machine, too.
     pub sysrq: Option<Sysrq>,
 }

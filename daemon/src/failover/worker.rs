@@ -85,8 +85,21 @@ pub(super) struct Worker {
 impl Worker {
     /// Also gives those of the inherited addresses that go on.
     pub(super) fn new(seat: Seat<'_>) -> io::Result<(Self, BTreeSet<IpAddr>)> {
-        let Seat { config, in_force, door, inbox, state, main, inherited, saved, files, homes, host, sysrq } =
-            seat;
+        let Seat {
+            config,
+            in_force,
+            door,
+            inbox,
+            state,
+            main,
+            inherited,
+            saved,
+            files,
+            homes,
+            host,
+            meter,
+            sysrq,
+        } = seat;
         let own = config.own();
         let actions_max = 2 * std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let settings = controller::Config {
@@ -112,7 +125,7 @@ impl Worker {
             cleanups: Vec::new(),
             engine: EngineHost::new(TakeoverFiles::new(&host.state, &host.control), door.clone()),
             phase_proposal: None,
-            inspector: Inspector::new(host, door.clone()),
+            inspector: Inspector::new(host, door.clone(), meter),
             scripts: Scripts::new(door),
             absent: AbsentFile::new(config.cluster().state()),
             files,
@@ -340,6 +353,7 @@ impl Worker {
                 NodeOutput::Validate { question, text } => {
                     self.inspector.validate(question, &text, &mut self.node)
                 }
+                NodeOutput::Measure { question, text } => self.inspector.measure(question, text),
                 NodeOutput::Answers { number, findings } => {
                     self.inspector.answer_inspection(number, findings, self.node.controller())
                 }

@@ -18,6 +18,7 @@ use ringbeat_common::slot::Slot;
 use ringbeat_common::test_session::TEST_ROWS;
 use ringbeat_common::watch::{Watch, state};
 
+use super::cell_reader::{CellReader, MappedCells};
 use super::gates::{KernelGates, array, map_error, mapped};
 use super::keys::Step;
 use super::lease::LeaseCells;
@@ -47,7 +48,8 @@ pub struct KernelPlane {
     watches: Arc<Mapped<Watches>>,
     tick: Arc<Mapped<Tick>>,
     pub(super) counters: Arc<Mapped<Counters>>,
-    trips: Mapped<Trips>,
+    trips: Arc<Mapped<Trips>>,
+    silence: Mapped<u64>,
     drops: Arc<Mapped<Drops>>,
     slots: Array<MapData, Value<Slot>>,
     keys: Array<MapData, [u64; 2]>,
@@ -110,7 +112,8 @@ impl KernelPlane {
             watches: Arc::new(mapped(loaded, "WATCHES", 1)?),
             tick: Arc::new(mapped(loaded, "TICK", 1)?),
             counters: Arc::new(mapped(loaded, "COUNTERS", SLOTS_MAX)?),
-            trips: mapped(loaded, "TRIPS", SLOTS_MAX)?,
+            trips: Arc::new(mapped(loaded, "TRIPS", SLOTS_MAX)?),
+            silence: mapped(loaded, "SILENCE", 1)?,
             relay: Arc::new(FrameRelay::new(heartbeat, classifier, egress, Arc::clone(&drops))),
             drops,
             slots: array(loaded, "SLOTS")?,
@@ -150,6 +153,20 @@ impl KernelPlane {
             tests: Arc::clone(&self.tests),
         };
         timer.start(realtime)
+    }
+
+    /// Has the programs drop all heartbeats and gated packets until this time. After it, 0 spares them the clock.
+    pub fn set_silence(&self, until_ns: u64) {
+        self.silence.word(0, 0).store(until_ns, Ordering::SeqCst);
+    }
+
+    /// See [`super::Plane::cell_reader`].
+    pub fn cell_reader(&self) -> CellReader {
+        CellReader::Kernel(MappedCells {
+            watches: Arc::clone(&self.watches),
+            counters: Arc::clone(&self.counters),
+            trips: Arc::clone(&self.trips),
+        })
     }
 
     /// The programs of the links.
@@ -433,16 +450,21 @@ impl KernelPlane {
     /// See [`super::Plane::cell`].
     pub fn cell(&self, link: u8, slot: u8) -> CellReading {
         let index = cell(link, slot);
+        CellReading::new(self.watch(link, slot), self.counters.copy(index), &self.trips.copy(index))
+    }
+
+    /// See [`super::Plane::watch`].
+    pub fn watch(&self, link: u8, slot: u8) -> Watch {
+        let index = cell(link, slot);
         let word = |offset| self.watch_word(index, offset).load(Ordering::Relaxed);
         let times = word(offset_of!(Watch, deadline_ns));
-        let watch = Watch {
+        Watch {
             heard_ns: word(offset_of!(Watch, heard_ns)),
             unanswered_ns: word(offset_of!(Watch, unanswered_ns)),
             deadline_ns: times as u32,
             interval_ns: (times >> 32) as u32,
             state: word(offset_of!(Watch, state)) & state::BITS,
-        };
-        CellReading::new(watch, self.counters.copy(index), &self.trips.copy(index))
+        }
     }
 
     /// See [`super::Plane::counters`].

@@ -5,6 +5,7 @@
 //! a peer.
 
 pub mod attach;
+pub mod cell_reader;
 pub mod desired;
 pub mod features;
 mod filter;
@@ -44,6 +45,7 @@ use ringbeat_common::drops::DROPS_MAX;
 use ringbeat_common::event::Event;
 use ringbeat_common::maps::{Counters, Desired, GateLog, Tick};
 use ringbeat_common::slot::Slot;
+use ringbeat_common::watch::Watch;
 
 pub use gates::KernelGates;
 pub use kernel::KernelPlane;
@@ -206,6 +208,16 @@ impl Plane {
     /// The cell of a peer on a link, as the commands show it.
     pub fn cell(&self, link: u8, slot: u8) -> CellReading {
         either!(self, plane => plane.cell(link, slot))
+    }
+
+    /// The cells, for other threads.
+    pub fn cell_reader(&self) -> cell_reader::CellReader {
+        either!(self, plane => plane.cell_reader())
+    }
+
+    /// What the timer sees of a peer on a link.
+    pub fn watch(&self, link: u8, slot: u8) -> Watch {
+        either!(self, plane => plane.watch(link, slot))
     }
 
     /// The counts of a peer on a link; without the histograms that [`Self::cell`] sums up.

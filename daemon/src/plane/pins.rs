@@ -47,7 +47,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 28] = [
+const LAYOUT: [(&str, usize, usize); 29] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -74,6 +74,7 @@ const LAYOUT: [(&str, usize, usize); 28] = [
     ("STOPPED_CGROUPS", 1, STOPPED_CGROUPS_MAX),
     ("EVENTS", 0, EVENT_RING_BYTES),
     ("ALARM", 16, 1),
+    ("SILENCE", size_of::<u64>(), 1),
     ("TRACE", size_of::<u64>(), TRACE_WORDS),
     ("AYA_LOGS", 0, LOG_RING_BYTES),
 ];

@@ -34,10 +34,15 @@ impl CellReading {
             counters,
             round_trip: quantiles(&trips.round_trip),
             jitter: quantiles(&trips.jitter),
-            silences: SILENCES_MS.map(|ms| longer(&trips.silence, ms * 1_000_000)),
+            silences: silence_counts(trips),
             trips: *trips,
         }
     }
+}
+
+/// The silences that were longer than each of [`SILENCES_MS`].
+pub fn silence_counts(trips: &Trips) -> [u64; SILENCES_MS.len()] {
+    SILENCES_MS.map(|ms| longer(&trips.silence, ms * 1_000_000))
 }
 
 /// The three quantiles that people ask for, in µs.

@@ -12,9 +12,11 @@ use ringbeat_common::drops::DROPS_MAX;
 use ringbeat_common::event::Event;
 use ringbeat_common::maps::{Counters, Tick};
 use ringbeat_common::slot::Slot;
+use ringbeat_common::watch::Watch;
 use ringbeat_mailbox::Wake;
 use rustix::event::{PollFd, PollFlags, poll};
 
+use super::cell_reader::{CellReader, CopiedCells};
 use super::gates::KernelGates;
 use super::inbox::{self, DatagramQueue};
 use super::lease::{LeaseCells, LeaseMemory};
@@ -27,6 +29,9 @@ use crate::plane::probe::{Book, ProbeSchedule};
 use crate::sockets::LinkSockets;
 use crate::sys::clock::{boot_ns, timespec};
 
+/// Between two copies of the cells for other threads.
+const COPY_NS: u64 = 500_000_000;
+
 /// The face of the thread.
 pub struct SocketPlane {
     /// None: this node grants, and holds nothing.
@@ -38,6 +43,7 @@ pub struct SocketPlane {
 
 struct Shared {
     table: Mutex<Table>,
+    copies: Arc<CopiedCells>,
     datagrams: DatagramQueue,
     wake: Wake,
 }
@@ -67,6 +73,7 @@ impl SocketPlane {
         let (lease, tests) = (Arc::clone(&table.lease), Arc::clone(&table.tests));
         let shared = Arc::new(Shared {
             table: Mutex::new(table),
+            copies: Arc::default(),
             datagrams: DatagramQueue::default(),
             wake: Wake::new()?,
         });
@@ -162,6 +169,16 @@ impl SocketPlane {
         CellReading::new(watch, counters, &trips)
     }
 
+    /// See [`super::Plane::cell_reader`].
+    pub fn cell_reader(&self) -> CellReader {
+        CellReader::Socket(Arc::clone(&self.shared.copies))
+    }
+
+    /// See [`super::Plane::watch`].
+    pub fn watch(&self, link: u8, slot: u8) -> Watch {
+        self.shared.table().cell(link, slot).0
+    }
+
     /// See [`super::Plane::counters`].
     pub fn counters(&self, link: u8, slot: u8) -> Counters {
         self.shared.table().cell(link, slot).1
@@ -206,11 +223,18 @@ impl SocketPlane {
 /// The thread: sleeps until a frame, a beat or a deadline.
 fn run(shared: &Shared, links: &LinkSet, mut schedule: ProbeSchedule, book: &Book) {
     let mut tick_ns = boot_ns();
+    let mut copy_ns: u64 = tick_ns;
     loop {
         schedule.follow(links);
         let mut now_ns = boot_ns();
         if now_ns >= tick_ns {
             tick_ns = shared.table().expire(tick_ns, now_ns);
+        }
+        if now_ns >= copy_ns
+            && let Ok(mut copies) = shared.copies.try_lock()
+        {
+            copy_ns = now_ns + COPY_NS;
+            shared.table().copy_cells(&mut copies, now_ns);
         }
         let test_ns = shared.table().expire_tests(now_ns);
         let sockets: Vec<_> =

@@ -3,7 +3,7 @@
 //! Pure: frames and times in, frames and events out. The socket plane drives it; tests hold it against the kernel's
 //! programs. What it cannot give is an obituary: when the process dies, so does the table.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
@@ -21,6 +21,7 @@ use ringbeat_common::test_session::{self, cell_row};
 use ringbeat_common::userspace;
 use ringbeat_common::watch::{Survey, Watch, state};
 
+use super::cell_reader::CellSample;
 use super::lease::{LeaseCells, LeaseMemory};
 use super::test_table::TestTable;
 use super::{FrameKeys, Identity, PlaneLink};
@@ -336,6 +337,22 @@ impl Table {
     pub fn cell(&self, link: u8, slot: u8) -> (Watch, Counters, Trips) {
         let index = cell(link, slot);
         (self.watches[index], self.counters[index], self.trips[index])
+    }
+
+    /// Updates the copies of the watched cells, and moves their longest silences there.
+    pub fn copy_cells(&mut self, copies: &mut BTreeMap<usize, CellSample>, now_ns: u64) {
+        for (index, watch) in self.watches.iter().enumerate().filter(|(_, watch)| watch.state != 0) {
+            let unread_ns: u64 = copies.get(&index).map_or(0, |copy| copy.silence_max_ns);
+            let sample = CellSample {
+                time_ns: now_ns,
+                counters: self.counters[index],
+                round_trip: self.trips[index].round_trip,
+                heard_ns: watch.heard_ns,
+                unanswered_ns: watch.unanswered_ns,
+                silence_max_ns: unread_ns.max(std::mem::take(&mut self.trips[index].silence.max_ns)),
+            };
+            copies.insert(index, sample);
+        }
     }
 
     /// Frames dropped on a link.

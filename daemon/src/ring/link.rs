@@ -489,6 +489,9 @@ impl Link {
     }
 
     fn transmit(&mut self, destination: SocketAddr, first: u32, run: usize) {
+        if crate::silence::is_on() {
+            return;
+        }
         let (begin, end) = self.span(first);
         let (_, last) = self.span(first + run as u32 - 1);
         match send_segments(&self.socket, destination, self.source, &self.buffer[begin..last], end - begin) {

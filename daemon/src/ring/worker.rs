@@ -255,6 +255,9 @@ impl Worker {
     fn take_frames(&mut self, now_ns: u64) {
         let mut frames = std::mem::take(&mut self.frames);
         self.links.receive(BURST_MAX, |link, frame| frames.push((link, frame)));
+        if crate::silence::is_on() {
+            frames.clear();
+        }
         for (link, frame) in frames.drain(..) {
             match self.opener.open(link, frame) {
                 Ok((from, bytes)) => {

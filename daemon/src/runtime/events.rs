@@ -4,7 +4,7 @@ use ringbeat_adapters::events::EventNames;
 use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
-use ringbeat_control::{Event, EventRecord, ViewReport};
+use ringbeat_control::{Event, EventRecord, ScriptEvent, ViewReport};
 use ringbeat_core::detector::{Detector, LinkTimes};
 use ringbeat_core::failover;
 use ringbeat_core::told::Told;
@@ -78,6 +78,17 @@ impl EventWriter {
 
     pub(super) fn tell_script(&mut self, notice: ScriptNotice) {
         self.append(self.names.of_script(notice, boot_ns()));
+    }
+
+    /// Its stamp is the begin of the silence, from which the benchmark measures.
+    pub(super) fn tell_silence(&mut self, from_ns: u64, until_ns: u64) {
+        let text: String = format!(
+            "a benchmark silences {} for {} ms",
+            self.name_of(self.own),
+            (until_ns - from_ns) / 1_000_000
+        );
+        let notice = ScriptNotice { event: ScriptEvent::Silenced, slot: self.own, resource: None, text };
+        self.append(self.names.of_script(notice, from_ns));
     }
 
     pub(super) fn tell_failover(&mut self, told: failover::Told, exit_code: Option<i32>) {

@@ -15,6 +15,7 @@ use crate::plane::link_set::LinkSet;
 use crate::plane::load::chain;
 use crate::plane::probe::Book;
 use crate::plane::{Identity, Plane, PlaneLink};
+use crate::silence;
 use crate::sys::clock::boot_ns;
 
 /// The plane, and what the main loop knows of its cells.
@@ -103,6 +104,15 @@ impl KernelPort {
     pub(super) fn heard_on(&self, slot: u8) -> u8 {
         let is_heard = |id| self.plane.state(id, slot) & (state::HEARD | state::GONE) == state::HEARD;
         self.links.iter().filter(|link| is_heard(link.id)).fold(0, |set, link| set | 1 << link.id)
+    }
+
+    /// Spares the programs a reading of the clock once a silence is over.
+    pub(super) fn clear_silence(&self, now_ns: u64) {
+        if let Plane::Kernel(plane) = &self.plane
+            && silence::take_end(now_ns)
+        {
+            plane.set_silence(0);
+        }
     }
 
     pub(super) fn next_event(&mut self) -> Option<Event> {
@@ -201,6 +211,13 @@ impl Kernel for KernelPort {
 
     fn close(&mut self) {
         self.plane.close();
+    }
+
+    fn fall_silent(&mut self, until_ns: u64) -> bool {
+        let Plane::Kernel(plane) = &self.plane else { return false };
+        plane.set_silence(until_ns);
+        silence::begin(until_ns);
+        true
     }
 
     fn open_gate_log(&mut self, gate: usize) {

@@ -24,6 +24,7 @@ use crate::plane::inbox::{self, Datagram};
 use crate::plane::table::Outcome;
 use crate::plane::{Identity, Mode, Plane, PlaneLink};
 use crate::protocol::versions;
+use crate::silence;
 use crate::sockets::LinkSockets;
 use crate::sys::clock::boot_ns;
 use crate::sys::socket::interface_name;
@@ -202,6 +203,7 @@ impl Links {
         }
         taken.extend(std::iter::from_fn(|| kernel.plane.queue().pop()));
         taken.retain(|(link, datagram)| match datagram {
+            _ if silence::is_on() => false,
             Datagram::Handshake(frame, _) => is_for_handshake(&kernel.identity, *link, frame),
             Datagram::Message(_) => true,
         });
@@ -260,6 +262,9 @@ impl Links {
         is_routine: bool,
         supervisor: &Supervisor,
     ) {
+        if silence::is_on() {
+            return;
+        }
         let number = self.office.number();
         for slot in bits(to) {
             let Some(life) = supervisor.detector().incarnation(slot) else { continue };
@@ -291,6 +296,9 @@ impl Links {
         mut frame: Frame,
         kernel: &KernelPort,
     ) {
+        if silence::is_on() {
+            return;
+        }
         let Some(index) = kernel.links.iter().position(|own| own.id == link) else { return };
         let Some(sockets) = &self.all[index].binding.sockets else { return };
         kernel.identity.keys.seal(&mut frame);

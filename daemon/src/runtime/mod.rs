@@ -379,6 +379,7 @@ impl Runtime {
                 self.feed(Input::Kernel(event));
             }
             self.feed(Input::CheckLease);
+            self.kernel.clear_silence(self.now_ns);
             if self.links.look_at_flow(&self.kernel, &self.supervisor) {
                 self.look_at_carriers();
             }
@@ -451,7 +452,10 @@ impl Runtime {
                 self.events.journal.tell(event);
             }
             MainMessage::Script(notice) => self.events.tell_script(notice),
-            MainMessage::ConfigChanged(event) => self.events.journal.tell(record(event, boot_ns())),
+            MainMessage::ConfigChanged(event) => {
+                self.link_watch.note_change(&event, &self.events.names, self.now_ns);
+                self.events.journal.tell(record(event, boot_ns()));
+            }
             MainMessage::Reloaded(event) => self.events.tell_reload(event),
             MainMessage::Alerts(alerts) => self.events.journal.set_alerts(alerts),
             MainMessage::AddressOptions(options) => self.feed_addresses(addresses::Input::Options(options)),
@@ -528,6 +532,7 @@ impl Runtime {
                     stamp_ns,
                 );
             }
+            Output::Silence { from_ns, until_ns } => self.events.tell_silence(from_ns, until_ns),
             Output::Stopping => self.events.tell_own(Event::DaemonStopping),
             Output::Exit { is_graceful } => self.exit = Some(is_graceful),
             Output::Replication(message) => self.threads.ring.send(RingMessage::Node(message)),

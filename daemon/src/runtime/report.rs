@@ -13,8 +13,8 @@ use ringbeat_common::view::View;
 use ringbeat_config::{Datapath, Node, Totem};
 use ringbeat_control::{
     AddressReport, Bpf, DaemonState, EdgeReport, ErrorReply, GateStats, HandoverReport, LeaseReport,
-    LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, PeerTimings, QuorumChange, Request,
-    RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
+    LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, QuorumChange, Request, RingReport, Stats,
+    Status, ViewReport, Votes, code, incarnation_text,
 };
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::{RestartObstacle, change_progress};
@@ -26,9 +26,10 @@ use crate::address::wire::mac_text;
 use crate::agreed::version_of;
 use crate::control::Reply;
 use crate::keys::Keys;
+use crate::meter::histograms;
 use crate::plane;
 use crate::plane::features::Feature;
-use crate::plane::reading::{SILENCES_MS, buckets, quantiles};
+use crate::plane::reading::{SILENCES_MS, quantiles};
 use crate::protocol::versions;
 use crate::scheduling::STARTING;
 use crate::sys::clock::boot_ns;
@@ -46,14 +47,14 @@ pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>
         Request::Link => {
             let views = own_links(runtime).map(|(index, _)| &runtime.links.all[index]);
             Reply::Links(
-                links(runtime).into_iter().zip(views).map(|(link, view)| view.detailed(link)).collect(),
+                links(runtime, true).into_iter().zip(views).map(|(link, view)| view.detailed(link)).collect(),
             )
         }
         Request::Peers => {
             let departing = runtime.supervisor.departing_nodes().map(|slot| name(runtime, slot));
             Reply::Peers(peers(runtime), departing.collect())
         }
-        Request::Stats => Reply::Stats(Box::new(stats(runtime))),
+        Request::Stats => Reply::Stats(Box::new(stats(runtime, true))),
         Request::Events { .. } | Request::EventLog => {
             Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not keep events"))
         }
@@ -98,20 +99,16 @@ pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>
 
 /// The main loop's part of a snapshot.
 fn sample(runtime: &Runtime) -> NodeSample {
+    // `meter::histograms` adds those of the kernel's maps.
+    let with_histograms: bool = !runtime.kernel.plane.is_kernel();
     let mut timings = Vec::new();
-    for link in &runtime.kernel.links {
+    for link in runtime.kernel.links.iter().filter(|_| with_histograms) {
         for slot in runtime.peer_slots() {
             let trips = runtime.kernel.plane.cell(link.id, slot).trips;
-            timings.push(PeerTimings {
-                link: link.id,
-                peer: name(runtime, slot),
-                round_trip: buckets(&trips.round_trip),
-                jitter: buckets(&trips.jitter),
-                silence: buckets(&trips.silence),
-            });
+            timings.push(histograms::timings(link.id, name(runtime, slot), &trips));
         }
     }
-    let (status, links) = (status(runtime), links(runtime));
+    let (status, links) = (status(runtime), links(runtime, with_histograms));
     let timeout_us = links.iter().map(|link| link.deadline_us).max().unwrap_or_default();
     let addresses = status.addresses.iter().map(|it| it.address.clone());
     let (supervisor, own) = (&runtime.supervisor, runtime.kernel.identity.slot);
@@ -120,7 +117,11 @@ fn sample(runtime: &Runtime) -> NodeSample {
         runtime.key_change.report(supervisor, own),
         runtime.restart.report(),
     ];
+    let hook = |(index, link): (usize, &ringbeat_config::Link)| {
+        (link.id().to_string(), runtime.links.all[index].binding.datapath.mode.name().to_owned())
+    };
     NodeSample {
+        hooks: own_links(runtime).map(hook).collect(),
         operations: pending
             .into_iter()
             .flatten()
@@ -133,7 +134,7 @@ fn sample(runtime: &Runtime) -> NodeSample {
         quorum: runtime.quorum_report(),
         peers: peers(runtime),
         links,
-        stats: stats(runtime),
+        stats: stats(runtime, with_histograms),
         timings,
     }
 }
@@ -200,7 +201,7 @@ fn status(runtime: &Runtime) -> Status {
         let QuorumChange { from, to, can_begin, .. } = change;
         let what = if can_begin { "are being changed" } else { "cannot be changed as configured" };
         warnings.push(format!(
-            "nodes, votes or quorum options {what} (version {from} to {to}): see `ringbeat quorum`"
+            "nodes, votes, quorum options or timeouts {what} (version {from} to {to}): see `ringbeat quorum`"
         ));
     }
     warnings.extend(runtime.events.restart_warning());
@@ -365,7 +366,7 @@ fn own_links(runtime: &Runtime) -> impl Iterator<Item = (usize, &ringbeat_config
     config.links().iter().enumerate().filter(|(index, _)| config.own().is_on(*index))
 }
 
-fn links(runtime: &Runtime) -> Vec<LinkReport> {
+fn links(runtime: &Runtime, with_histograms: bool) -> Vec<LinkReport> {
     let own = runtime.info.config.own();
     let one = |(index, link): (usize, &ringbeat_config::Link)| {
         let binding = &runtime.links.all[index].binding;
@@ -405,7 +406,7 @@ fn links(runtime: &Runtime) -> Vec<LinkReport> {
                 .peer_slots()
                 .into_iter()
                 .filter(|slot| runtime.supervisor.detector().shares_link(link.id(), *slot))
-                .map(|slot| edge(runtime, link.id(), slot))
+                .map(|slot| edge(runtime, link.id(), slot, with_histograms))
                 .collect(),
         }
     };
@@ -417,35 +418,36 @@ fn drops(runtime: &Runtime, link: u8) -> BTreeMap<String, u64> {
     Drop::ALL.into_iter().map(|reason| (reason.name().to_owned(), counts[reason as usize])).collect()
 }
 
-fn edge(runtime: &Runtime, link: u8, slot: u8) -> EdgeReport {
+fn edge(runtime: &Runtime, link: u8, slot: u8, with_histograms: bool) -> EdgeReport {
+    let plane = &runtime.kernel.plane;
     let read = || {
-        let cell = runtime.kernel.plane.cell(link, slot);
         // The newest one may still be on its way: then it is not answered yet.
-        let on_its_way = u64::from(cell.watch.unanswered_ns != 0);
-        let lost = cell.counters.probes_sent.saturating_sub(cell.counters.answers).saturating_sub(on_its_way);
-        (lost, cell)
+        let on_its_way = u64::from(plane.watch(link, slot).unanswered_ns != 0);
+        let counters = plane.counters(link, slot);
+        (counters.probes_sent.saturating_sub(counters.answers).saturating_sub(on_its_way), counters)
     };
-    let (mut lost, mut cell) = read();
+    let (mut lost, mut counters) = read();
     for _ in 1..LOSS_READINGS {
         if lost == 0 {
             break;
         }
         // A probe that leaves in the middle of a reading looks lost in that one.
         let (again, newer) = read();
-        (lost, cell) = (lost.min(again), newer);
+        (lost, counters) = (lost.min(again), newer);
     }
-    let (sent, answered) = (cell.counters.probes_sent, cell.counters.answers);
+    let (sent, answered) = (counters.probes_sent, counters.answers);
+    let cell = with_histograms.then(|| plane.cell(link, slot));
     EdgeReport {
         id: slot + 1,
         name: name(runtime, slot),
         state: edge_state(&runtime.supervisor, link, slot),
-        round_trip_us: cell.round_trip,
-        jitter_us: cell.jitter,
+        round_trip_us: cell.map(|cell| cell.round_trip).unwrap_or_default(),
+        jitter_us: cell.map(|cell| cell.jitter).unwrap_or_default(),
         sent,
         answered,
         lost,
         loss_permille: if sent == 0 { 0.0 } else { lost as f64 * 1000.0 / sent as f64 },
-        heard_ms: ago_ms(cell.watch.heard_ns),
+        heard_ms: ago_ms(plane.heard_ns(link, slot)),
     }
 }
 
@@ -512,7 +514,7 @@ fn view_text(runtime: &Runtime, view: View) -> String {
     if view.is_some() { runtime.events.view_report(&view).to_string() } else { "none".to_owned() }
 }
 
-fn stats(runtime: &Runtime) -> Stats {
+fn stats(runtime: &Runtime, with_histograms: bool) -> Stats {
     let tick = runtime.kernel.plane.tick();
     let us = |ns: u64| ns as f64 / 1000.0;
     let mut stats = Stats {
@@ -537,7 +539,7 @@ fn stats(runtime: &Runtime) -> Stats {
             ..LinkStats::default()
         };
         for slot in runtime.peer_slots() {
-            let counters = runtime.kernel.plane.cell(link.id, slot).counters;
+            let counters = runtime.kernel.plane.counters(link.id, slot);
             one.probes_sent += counters.probes_sent;
             one.answers += counters.answers;
             one.probes_answered += counters.probes_answered;
@@ -552,7 +554,7 @@ fn stats(runtime: &Runtime) -> Stats {
     }
     let (seen, met) = (runtime.supervisor.detector().counters(), runtime.supervisor.handshake().counters());
     let mut silences = [0; SILENCES_MS.len()];
-    for link in &runtime.kernel.links {
+    for link in runtime.kernel.links.iter().filter(|_| with_histograms) {
         for slot in runtime.peer_slots() {
             let cell = runtime.kernel.plane.cell(link.id, slot);
             silences.iter_mut().zip(cell.silences).for_each(|(sum, more)| *sum += more);
@@ -573,7 +575,7 @@ fn stats(runtime: &Runtime) -> Stats {
     ]
     .into_iter()
     .map(|(name, count)| (name.to_owned(), count))
-    .chain(SILENCES_MS.iter().zip(silences).map(|(ms, count)| (format!("silences_over_{ms}_ms"), count)))
+    .chain(SILENCES_MS.iter().zip(silences).map(|(ms, count)| (histograms::silences_name(*ms), count)))
     .collect();
     stats
 }

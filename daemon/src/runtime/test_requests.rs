@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringbeat_common::frame::flags;
 use ringbeat_common::limits::LEASE_MAX_NS;
-use ringbeat_config::Profile;
+use ringbeat_config::Timing;
 use ringbeat_control::{
     DaemonState, ErrorReply, TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS, TEST_PROBES_PER_SECOND_MAX, TestReport,
     TestStep, TestTarget, code,
@@ -90,18 +90,15 @@ impl Runtime {
         let unknown = |what: String| ErrorReply::new(code::BAD_REQUEST, format!("there is no {what}"));
         let slot = self.peer_slots().into_iter().find(|slot| self.events.name_of(*slot) == target.peer);
         let slot = slot.ok_or_else(|| unknown(format!("peer {:?}", target.peer)))?;
-        let named = |name: &str| {
-            let profile = Profile::ALL.into_iter().find(|profile| profile.name() == name);
-            profile.ok_or_else(|| unknown(format!("profile {name:?}")))
-        };
+        let named = |name: &str| Timing::named(name).ok_or_else(|| unknown(format!("profile {name:?}")));
         let profile = target.profile.as_deref().map(named).transpose()?;
         let plan_link = |id: &u8| {
             let link = self.links.network.links.iter().find(|link| link.id == *id);
             let link = Arc::clone(link.ok_or_else(|| unknown(format!("link {id}")))?);
             let (interval_ns, deadline_ns) =
                 profile.map_or((link.plane().interval_ns, link.plane().deadline_ns), |it| {
-                    let interval_ns = u64::from(it.interval_us()) * 1000;
-                    (interval_ns, interval_ns * u64::from(it.count()))
+                    let interval_ns = u64::from(it.interval_us) * 1000;
+                    (interval_ns, interval_ns * u64::from(it.count))
                 });
             Ok(PlannedLink { link, interval_ns, deadline_ns })
         };

@@ -125,6 +125,11 @@ pub enum NodeOutput {
         question: Question,
         text: String,
     },
+    /// A member asks for measurements.
+    Measure {
+        question: Question,
+        text: String,
+    },
     /// The members' answers to this node's question, by slot. None for a member that has not answered.
     Answers {
         number: u64,

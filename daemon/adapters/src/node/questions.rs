@@ -27,6 +27,9 @@ impl FailoverNode {
                 self.outputs.push_back(NodeOutput::Answers { number, findings })
             }
             Output::Look { question, subject } => match legacy::decode(subject) {
+                MemberRequest::Measure(text) => {
+                    self.outputs.push_back(NodeOutput::Measure { question, text })
+                }
                 // A witness carries out nothing.
                 request
                     if self.controller.is_witness()

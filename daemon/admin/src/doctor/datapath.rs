@@ -76,8 +76,7 @@ fn slow_bond(links: &[DetailedLinkReport]) -> Option<Finding> {
         };
         let mut advice: String = format!("{change}, or add a link outside the bond");
         if bond.timeout_ms() <= ringbeat_common::limits::LEASE_MAX_NS / 1_000_000 {
-            advice +=
-                &format!(", or set interval_us = {} and count = 5 in [[link]]", bond.timeout_ms() * 200);
+            advice += &format!(", or run `ringbeat cluster timeout {}ms`", bond.timeout_ms());
         }
         Finding::new("bond", Health::Warning, found, advice)
     })

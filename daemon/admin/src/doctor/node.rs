@@ -10,6 +10,7 @@ use ringbeat_control::{
 
 use super::{Finding, Health, kernel_findings};
 use crate::event_log::time_of;
+use crate::silence::{LAST_LINK_MS, silenced_nodes};
 
 /// The name of the entry that carries a node's settings, to be compared with the other nodes'. It is no problem by itself.
 pub(super) const SETTINGS: &str = "settings";
@@ -71,6 +72,13 @@ impl NodeCheck {
         wall_ms: i64,
     ) -> Self {
         let now = Timestamp::from_millisecond(wall_ms).unwrap_or_default();
+        let is_benchmark = |(event, silenced): (&EventRecord, Option<&str>)| {
+            silenced.is_some_and(|node| node == status.node_name || event.node.as_deref() == Some(node))
+        };
+        let benchmarks: Vec<bool> =
+            recent.iter().zip(silenced_nodes(&recent, LAST_LINK_MS)).map(is_benchmark).collect();
+        let mut benchmarks = benchmarks.into_iter();
+        recent.retain(|_| benchmarks.next() == Some(false));
         recent.retain(|event| event.link.is_some() && now.duration_since(time_of(event)) < EVENT_AGE_MAX);
         Self {
             status,
@@ -252,7 +260,7 @@ impl NodeCheck {
                 longest_us / 1000.0,
                 deadline_us / 1000.0
             );
-            let advice = "run `ringbeat tune` for a profile that fits, or remove the cause: CPU overcommit, swap or power saving";
+            let advice = "find a timeout that fits with `ringbeat tune`, and set it with `ringbeat cluster timeout`; or remove the cause: CPU overcommit, swap or power saving";
             Finding::new("stalls", Health::Warning, found, advice)
         })
     }

@@ -55,7 +55,8 @@ pub(super) fn slow_link(links: &[LinkReport], peer: &PeerReport) -> Option<Findi
         round_trip_us / 1000.0,
         link.deadline_us as f64 / 1000.0
     );
-    let advice = "in ringbeat.toml on all nodes, give the link a timeout of several round trips, as with profile = \"wan\"";
+    let timing = ringbeat_config::Timing::step_above((round_trip_us / 1000.0 * 5.0).min(2000.0))?;
+    let advice = format!("give the links a timeout of several round trips: run {}", timing.command());
     Some(Finding::new("nodes", Health::Bad, found, advice))
 }
 

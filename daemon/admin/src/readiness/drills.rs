@@ -40,7 +40,11 @@ impl DrillRecord {
     /// Those of a stored configuration, the oldest first.
     pub fn all(configured: &Desired) -> Vec<Self> {
         let digest = LazyCell::new(|| configuration_digest(configured));
-        let ended = configured.notes.operations.iter().filter(|it| it.is_drill() && it.phase.has_ended());
+        let ended = configured
+            .notes
+            .operations
+            .iter()
+            .filter(|it| it.is_drill() && !it.is_silence() && it.phase.has_ended());
         let records = ended.filter(|it| it.phase != OperationPhase::Cancelled).map(|it| Self {
             resource: if let OperationKind::DrillMove(name) = &it.kind { Some(name.clone()) } else { None },
             node: it.node.clone().unwrap_or_default(),

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::readiness::{DrillRecord, LossForecast, ServiceRestarts, mark_untested};
 
-/// All but the operations are empty on a witness, without quorum, and from a daemon before 0.3.0.
+/// All but the operations and hooks are empty on a witness, without quorum, and from a daemon before 0.3.0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SnapshotDetails {
@@ -29,6 +29,8 @@ pub struct SnapshotDetails {
     pub claims: BTreeMap<String, bool>,
     /// The administrative operations that are under way, or need a person.
     pub operations: Vec<OperationReport>,
+    /// By the id of each link of this node: its hook. A link's `mode` has one word for generic XDP and tc.
+    pub hooks: BTreeMap<String, String>,
 }
 
 /// The whole answer to `snapshot`.
@@ -68,6 +70,7 @@ impl SnapshotDetails {
             pings,
             restarts: Vec::new(),
             operations: Vec::new(),
+            hooks: BTreeMap::new(),
             tracks: desired.tracks.iter().map(|it| (it.name.clone(), results(&it.name))).collect(),
             claims: claimed.map(|it| (it.name.clone(), is_held(&it.name))).collect(),
         }

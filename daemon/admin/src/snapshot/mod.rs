@@ -47,6 +47,8 @@ pub struct NodeSample {
     pub membership: MembershipFacts,
     /// The operations that are under way, or need a person.
     pub operations: Vec<OperationReport>,
+    /// See [`SnapshotDetails::hooks`].
+    pub hooks: std::collections::BTreeMap<String, String>,
 }
 
 /// Everything that a snapshot is built from.
@@ -76,7 +78,8 @@ pub struct SnapshotInputs<'a> {
 pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (ClusterSnapshot, SnapshotDetails) {
     let SnapshotInputs { time_ms, node, store, mut report, fencing_error, desired, status, events, facts } =
         inputs;
-    let NodeSample { status: daemon, quorum, peers, links, stats, timings, membership, operations } = node;
+    let NodeSample { status: daemon, quorum, peers, links, stats, timings, membership, operations, hooks } =
+        node;
     let stale = Stale::of(quorum.quorate, &store);
     let configuration = configuration(store, desired);
     let empty = Desired::default();
@@ -165,7 +168,7 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         timings,
         events: events.totals.clone(),
     };
-    details.operations = operations;
+    (details.operations, details.hooks) = (operations, hooks);
     details.restarts.clone_from(&facts.restarts);
     snapshot.problems = problems::find(&snapshot, &details, &facts, desired.cluster.stop_all_resources);
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);

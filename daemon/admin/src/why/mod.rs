@@ -8,13 +8,14 @@ mod resource;
 #[cfg(test)]
 mod tests;
 
-use ringbeat_control::{Event, EventRecord};
+use ringbeat_control::{Event, EventRecord, ScriptEvent};
 use serde::{Deserialize, Serialize};
 
 pub use self::members::{HistoryQuery, NodeHistory, join};
 pub use self::node::node_changes;
 pub use self::resource::resource_changes;
 use crate::event_log::time_of;
+use crate::silence::{PHASE_MAX_MS, SilenceMark, silenced_nodes};
 
 /// Evidence older than this, in ms, is not what caused a change of membership.
 const EVIDENCE_AGE_MAX_MS: f64 = 30_000.0;
@@ -150,9 +151,29 @@ fn shows_absence(record: &EventRecord, node: &str) -> bool {
         )
 }
 
+/// The node whose silence in a benchmark explains an event. A node that was fenced instead of returning had a real fault.
+fn benchmark_behind(events: &[EventRecord], at: usize) -> Option<&str> {
+    let Event::PeerDown { .. } = events[at].details else { return None };
+    let silenced: &str = silenced_nodes(&events[..=at], 0)[at]?;
+    let is_of_silenced = |record: &EventRecord| record.node.as_deref() == Some(silenced);
+    let mut since_mark =
+        events[..at].iter().rev().take_while(|earlier| SilenceMark::of(&earlier.details).is_none());
+    let is_own_silence: bool =
+        since_mark.any(|earlier| ScriptEvent::of(earlier) == Some(ScriptEvent::Silenced));
+    let mut absence = events[at..].iter().take_while(|later| !shows_presence(later, silenced));
+    let has_failed: bool = absence.any(|later| {
+        let is_restart: bool = matches!(later.details, Event::Fenced | Event::PeerRestarted { .. });
+        is_restart && is_of_silenced(later) || elapsed_ms(&events[at], later) > PHASE_MAX_MS as f64
+    });
+    (is_own_silence || is_of_silenced(&events[at]) && !has_failed).then_some(silenced)
+}
+
 /// An event as a cause. A node that is left alone cannot tell its peers' failure from that of its own network.
 fn cause_text(events: &[EventRecord], at: usize) -> String {
     let record: &EventRecord = &events[at];
+    if let Some(node) = benchmark_behind(events, at) {
+        return format!("`ringbeat bench crash` silenced {node}: {}", record.message());
+    }
     // A takeover proves a working network, and so does a peer's word that it is leaving.
     let proves_network = |later: &EventRecord| {
         matches!(

@@ -26,10 +26,12 @@ pub enum ScriptEvent {
     PingPassed,
     /// Failures were cleaned up.
     Cleanup,
+    /// A benchmark has silenced this node.
+    Silenced,
 }
 
 impl ScriptEvent {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Cleanup,
         Self::TrackFailed,
         Self::TrackPassed,
@@ -39,6 +41,7 @@ impl ScriptEvent {
         Self::NotifyFailed,
         Self::TrialAction,
         Self::TrialMove,
+        Self::Silenced,
     ];
 
     /// The kind of a record, if it is one of these.
@@ -67,6 +70,7 @@ impl ScriptEvent {
                 ("notify_failed", Warning, "It failed, and is not retried.", "Fix it, and run it by hand.")
             }
             Self::TrialAction => ("trial_action", Info, "Outside a trial, Ringbeat would have acted.", ""),
+            Self::Silenced => ("silenced", Info, "`bench crash` has silenced this node's kernel.", ""),
             Self::TrialMove => ("trial_move", Info, "The other engine moved resources.", ""),
         };
         EventKind { name, severity, meaning, advice, fields: &[] }

@@ -40,7 +40,7 @@ pub struct TestTarget {
     pub peer: String,
     /// The ids of the links.
     pub links: Vec<u8>,
-    /// The profile to test; none for the configured timing of each link.
+    /// The profile to test, or since 0.5.0 a timeout such as `50ms`; none for the configured timing of each link.
     #[serde(default)]
     pub profile: Option<String>,
 }

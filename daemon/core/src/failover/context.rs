@@ -125,6 +125,14 @@ impl NodeContext {
         self.config.peers.iter().filter(|(_, peer)| !peer.is_witness).map(|(slot, peer)| (*slot, &*peer.name))
     }
 
+    /// The node that a benchmark silences, as a set.
+    pub(super) fn silenced_slots(&self) -> u64 {
+        let silenced: Option<&str> =
+            self.catalogue.as_ref().and_then(|catalogue| catalogue.desired.cluster.silenced.as_deref());
+        let Some(silenced) = silenced else { return 0 };
+        self.resource_nodes().find(|(_, name)| *name == silenced).map_or(0, |(slot, _)| 1 << slot)
+    }
+
     /// Whether this daemon has had no committed configuration yet.
     pub(super) fn is_unconfirmed(&self) -> bool {
         self.catalogue.as_ref().is_none_or(|it| it.version == Version::UNCONFIRMED)

@@ -279,8 +279,8 @@ mod tests {
     fn resources_count_only_on_a_member_of_the_latest_view() {
         for (members, wanted) in [(0b111, 0b110), (0b011, 0b011)] {
             let mut rows = rows(&[0b011, 0b111, 0b110]);
-            rows[1].as_mut().unwrap().installed = View::new(4, 0, members, 5, 1);
-            rows[2].as_mut().unwrap().holds = Row::RUNS_RESOURCES;
+            rows[1].as_mut().expect("a row").installed = View::new(4, 0, members, 5, 1);
+            rows[2].as_mut().expect("a row").holds = Row::RUNS_RESOURCES;
             assert_eq!(group(&rows, 1), wanted);
         }
     }

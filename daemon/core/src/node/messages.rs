@@ -56,6 +56,23 @@ pub enum ToSupervisor {
     Recover(u64),
     /// The same where these members need no recovery.
     CancelWait(u64),
+    /// All members have granted a benchmark's silence. There is exactly one [`ToController::SilenceEnded`] for it.
+    Silence(SilenceOrder),
+}
+
+/// A silence of this node. All times are in ns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SilenceOrder {
+    /// The id of its operation.
+    pub id: u64,
+    /// The view whose members have granted it.
+    pub view: View,
+    /// How long it lasts.
+    pub length_ns: u64,
+    /// It must not begin later.
+    pub begin_by_ns: u64,
+    /// The watchdog is fed without a lease until then at most.
+    pub return_by_ns: u64,
 }
 
 /// A message for replication.
@@ -119,6 +136,8 @@ pub enum ToController {
     },
     /// A peer has a new incarnation.
     Restarted(u8),
+    /// This node has its lease back after a silence; or the silence has not begun, or the node is overdue.
+    SilenceEnded { id: u64, has_run: bool },
     /// This node is shutting down.
     Leaving,
     /// After a reload: the nodes from the first view with this configuration id on; none if the change was taken back.

@@ -40,6 +40,34 @@ pub enum NodeSignal {
     ClusterStopped,
     /// The node hears these peers outside the view in a graceful restart.
     RestartingPeers { slots: u64 },
+    /// The node's part in the silence with this operation id.
+    Silence { id: u64, stage: SilenceStage },
+}
+
+/// How far a node is in a benchmark's silence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SilenceStage {
+    /// It wants to fall silent.
+    Asked,
+    /// It protects the node that has asked.
+    Granted,
+    /// It was silent, and has its lease back.
+    Done,
+    /// It will not fall silent, or was overdue.
+    Refused,
+}
+
+impl SilenceStage {
+    const ALL: [Self; 4] = [Self::Asked, Self::Granted, Self::Done, Self::Refused];
+
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Asked => "asked",
+            Self::Granted => "granted",
+            Self::Done => "done",
+            Self::Refused => "refused",
+        }
+    }
 }
 
 /// The state of a node's notify scripts for the resources of a step, unless all have succeeded.
@@ -65,6 +93,7 @@ pub enum SignalKind {
     Operation,
     ClusterStopped,
     RestartingPeers,
+    Silence,
 }
 
 /// Which later daemon of the node starts with a signal. A reboot ends all signals.
@@ -90,7 +119,7 @@ pub enum SignalChange {
 }
 
 impl SignalKind {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Gateways,
         Self::Claimed,
         Self::Claiming,
@@ -101,15 +130,18 @@ impl SignalKind {
         Self::Operation,
         Self::ClusterStopped,
         Self::RestartingPeers,
+        Self::Silence,
     ];
 
     /// The kind for which the name of an attribute is reserved.
     pub fn of(attribute: &str) -> Option<Self> {
         attribute.strip_prefix('#')?;
         Self::ALL.into_iter().find(|kind| match kind {
-            Self::Gateways | Self::DrillScripts | Self::ClusterStopped | Self::RestartingPeers => {
-                attribute == kind.prefix()
-            }
+            Self::Gateways
+            | Self::DrillScripts
+            | Self::ClusterStopped
+            | Self::RestartingPeers
+            | Self::Silence => attribute == kind.prefix(),
             _ => attribute.starts_with(kind.prefix()),
         })
     }
@@ -124,7 +156,8 @@ impl SignalKind {
             | Self::RoutingError
             | Self::DrillScripts
             | Self::ClusterStopped
-            | Self::RestartingPeers => SignalLifetime::GracefulRestart,
+            | Self::RestartingPeers
+            | Self::Silence => SignalLifetime::GracefulRestart,
             Self::LateMaster | Self::Operation => SignalLifetime::Resources,
         }
     }
@@ -151,6 +184,7 @@ impl SignalKind {
             Self::Operation => "#operation-",
             Self::ClusterStopped => "#cluster-stopped",
             Self::RestartingPeers => "#restarting-peers",
+            Self::Silence => "#silence",
         }
     }
 }
@@ -185,6 +219,9 @@ impl NodeSignal {
             Self::RestartingPeers { slots } => {
                 return (SignalKind::RestartingPeers.name(), slots.to_string());
             }
+            Self::Silence { id, stage } => {
+                return (SignalKind::Silence.name(), format!("{}-{id}", stage.word()));
+            }
             Self::Operation { id, phase, unstopped } => {
                 let number: usize = PHASES.iter().position(|known| known == phase).unwrap_or(PHASES.len());
                 (SignalKind::Operation.about(&format!("{id}-{number}-{unstopped}")), "1")
@@ -212,6 +249,11 @@ impl NodeSignal {
             (SignalKind::DrillScripts, _) => Self::DrillScripts(DrillScripts::Running),
             (SignalKind::ClusterStopped, _) => Self::ClusterStopped,
             (SignalKind::RestartingPeers, _) => Self::RestartingPeers { slots: value.parse().ok()? },
+            (SignalKind::Silence, _) => {
+                let (word, id) = value.split_once('-')?;
+                let stage: SilenceStage = SilenceStage::ALL.into_iter().find(|stage| stage.word() == word)?;
+                Self::Silence { id: id.parse().ok()?, stage }
+            }
             (SignalKind::Operation, _) => {
                 let (id, rest) = subject.split_once('-')?;
                 let (number, unstopped) = rest.split_once('-')?;

@@ -58,7 +58,7 @@ fn servers_apart(number: u64) -> Seed {
 fn random(number: u64) -> Seed {
     let mut seed: Seed = outages::seed(number);
     seed.plan.links = 2;
-    seed.plan.absent[usize::from(CABLE)] = (1 << seed.plan.nodes) - 1 & !0b11;
+    seed.plan.absent[usize::from(CABLE)] = ((1 << seed.plan.nodes) - 1) & !0b11;
     seed
 }
 

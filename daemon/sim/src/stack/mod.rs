@@ -21,6 +21,7 @@ mod restarts;
 mod saved_state;
 mod scenes;
 mod scripts;
+mod silences;
 mod slow_watchdog;
 mod startup;
 mod statements;

@@ -29,6 +29,8 @@ pub(crate) enum Command {
     Drill(u8, u8),
     /// Of this node.
     FencingDrill(u8),
+    /// A benchmark's real failure of this node, for so many ms.
+    Silence(u8, u32),
     /// Of all resources.
     Reload,
     Stop,
@@ -64,6 +66,8 @@ pub(crate) struct Administrator {
     pub(crate) stopping: u64,
     /// The nodes whose key file is the new one.
     pub(crate) rekeyed: u64,
+    /// The silences that have begun.
+    pub(crate) silences: u32,
 }
 
 impl Administrator {
@@ -94,6 +98,7 @@ impl World {
                 0,
             ),
             Command::FencingDrill(node) => AdminRequest::Drill(None, format!("n{node}"), 0),
+            Command::Silence(node, length_ms) => AdminRequest::Silence(format!("n{node}"), length_ms),
             Command::AbortDrill => AdminRequest::AbortDrill,
             Command::Refresh => AdminRequest::Refresh(None, None),
             Command::Stop => AdminRequest::StopCluster,
@@ -145,7 +150,7 @@ impl World {
         super::promises::last_word::note_request(self, request);
         let until_ns =
             if self.dice.permille(300) { self.now_ns + self.dice.within(0, 1500 * MS) } else { u64::MAX };
-        let is_drill = matches!(request, AdminRequest::Drill(..));
+        let is_drill = matches!(request, AdminRequest::Drill(..) | AdminRequest::Silence(..));
         let placement = operations::running(self, if is_drill { u64::MAX } else { 0 }).collect();
         let old = operations::instances(self, request);
         self.upper.admin.followed.push(Followed { slot, id, until_ns, old, placement, has_fenced: false });

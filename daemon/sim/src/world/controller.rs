@@ -223,7 +223,9 @@ impl World {
             NodeOutput::Notice(notice) => self.note(|| format!("{slot}: {}", notice.text)),
             // The simulated agents do not read the status, and the simulated machines have no files to check.
             NodeOutput::StatusChanged | NodeOutput::Ports(_) => {}
-            NodeOutput::Query { question, .. } | NodeOutput::Validate { question, .. } => {
+            NodeOutput::Query { question, .. }
+            | NodeOutput::Validate { question, .. }
+            | NodeOutput::Measure { question, .. } => {
                 self.tell_failover(slot, NodeInput::Answer { question, findings: Vec::new() })
             }
             NodeOutput::EndMigration { base, phase } => self.propose_phase(slot, &base, phase, None),

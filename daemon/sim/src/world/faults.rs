@@ -79,6 +79,13 @@ impl World {
         self.changed();
     }
 
+    /// A benchmark silences a node. Its gates stay open until its lease ends, which is harder on the promises.
+    pub(crate) fn fall_silent(&mut self, slot: u8, length_ns: u64) {
+        self.upper.admin.silences += 1;
+        self.busy_for(length_ns);
+        self.befall(length_ns, Fault::Parted(1 << slot));
+    }
+
     pub(crate) fn continue_restart(&mut self, slot: u8) {
         let now_ns = self.local_ns(slot);
         if self.daemon(slot).restart.next_timeout().is_none_or(|at_ns| now_ns < at_ns) {

@@ -383,6 +383,7 @@ impl World {
         self.note(|| format!("{slot} is ended by its watchdog"));
         self.upper.met.watched += 1;
         self.wrong.extend(needless::reset(self, slot));
+        self.wrong.extend(super::promises::undisturbed::by_reset(self, slot));
         let lasts_ns = self.dice.within(100, 1000) * MS;
         self.befall(lasts_ns, Fault::Crash(slot));
     }

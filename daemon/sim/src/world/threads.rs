@@ -179,6 +179,7 @@ impl World {
             Output::Accepted { slot: peer, incarnation } => {
                 self.daemon(slot).accepted.extend([(peer, incarnation)])
             }
+            Output::Silence { from_ns, until_ns } => self.fall_silent(slot, until_ns - from_ns),
             Output::Stopping => self.note(|| format!("{slot} is stopping")),
             Output::Watchdog(action) => self.watchdog(slot, action),
             Output::Told(told) if matches!(told.kind, ToldKind::LinkLate | ToldKind::LinkUp { .. }) => {}

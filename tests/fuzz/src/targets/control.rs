@@ -11,6 +11,8 @@ use ringbeat_control::{ErrorReply, RESPONSE_BYTES_MAX, Request, Response, code};
 use ringbeatd::control::{Asks, Reply, start};
 use ringbeatd::keys::KeySource;
 use ringbeatd::messages::{FailoverDoor, StateDoor, inbox};
+use ringbeatd::meter::Meter;
+use ringbeatd::plane::cell_reader::CellReader;
 use ringbeatd::state::validation::ProposalValidator;
 
 /// Longer than this nobody may have to wait, however busy the machine is.
@@ -58,8 +60,11 @@ fn serve() -> Served {
     let state = StateDoor::without_ring();
     let validator = (ProposalValidator::new(&config, &path.with_extension("toml"), None), None);
     let successor: ringbeatd::stop::SuccessorCheck = std::sync::Arc::new(|| Ok(0));
-    let asks = start(&path, events, keys, state, (validator.0, validator.1, successor), failover, &wake)
-        .expect("a socket");
+    let running = std::sync::Arc::new(std::sync::Arc::new(config).into());
+    let meter = Meter::start(running, CellReader::Socket(Default::default())).expect("a thread");
+    let asks =
+        start(&path, events, keys, state, (validator.0, validator.1, successor), (failover, meter), &wake)
+            .expect("a socket");
     std::thread::spawn(move || answer(asks));
     Served { path, _folder: folder }
 }

@@ -238,7 +238,8 @@ impl Coordinator {
         }
         let mut next_ns: Option<u64> = None;
         for (slot, due_ns) in source.reset_times(timeout_ms) {
-            if self.declared_reset.contains(&slot) {
+            let is_silenced: bool = source.context.silenced_slots() >> slot & 1 == 1;
+            if self.declared_reset.contains(&slot) || is_silenced {
                 continue;
             }
             if due_ns <= now_ns {

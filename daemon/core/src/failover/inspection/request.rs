@@ -13,6 +13,8 @@ pub enum MemberRequest {
     Query(MemberQuery),
     /// Has resources read their own files again.
     Reload(ResourceReload),
+    /// Has the node report measurements, or probe an address. It travels as a validation, which older releases refuse at once.
+    Measure(String),
 }
 
 /// What read-only clients may ask.
@@ -55,7 +57,7 @@ impl MemberRequest {
     pub(super) fn encode(&self) -> (u8, BytesMut) {
         let mut bytes = BytesMut::new();
         let (kind, ()) = match self {
-            Self::Validate(text) => (0, text.put(&mut bytes)),
+            Self::Validate(text) | Self::Measure(text) => (0, text.put(&mut bytes)),
             Self::Query(MemberQuery::NodeCheck) => (3, ()),
             Self::Query(MemberQuery::History(scope)) => (4, scope.put(&mut bytes)),
             Self::Reload(reload) => (5, reload.put(&mut bytes)),

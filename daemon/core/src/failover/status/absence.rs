@@ -255,7 +255,8 @@ impl Absences {
             };
             let flapping_ns = reading.total_ns.saturating_sub(spare_ns);
             let flapping_ns = if context.mutation == Mutation::FlappingForgiven { 0 } else { flapping_ns };
-            let elapsed_ms = reading.current_ns.max(flapping_ns) / MS;
+            let is_silenced: bool = context.silenced_slots() >> slot & 1 == 1;
+            let elapsed_ms = if is_silenced { 0 } else { reading.current_ns.max(flapping_ns) / MS };
             if elapsed_ms < BOOT_WAIT_MS
                 && node.state == NodeState::Unseen
                 && may_be_booting(context, book, *slot, catalogue)

@@ -161,7 +161,7 @@ impl ClusterStatus {
             && quorate
         {
             self.book.lose(
-                before.members & !view.members,
+                before.members & !view.members & !context.silenced_slots(),
                 context.moment(now_ns),
                 cluster.node_failure_timeout_ms,
             );

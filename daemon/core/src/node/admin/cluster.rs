@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringbeat_common::limits::NODES_MAX;
+use ringbeat_common::view::View;
 use serde::{Deserialize, Serialize};
 
 use super::drill::{self, DrillStep};
@@ -13,6 +14,7 @@ use super::migration::MigrationOverride;
 use super::phases::{self, PhaseClock, TargetResources};
 use super::precedence::{ClusterStart, OverruledDrills};
 use super::recovery::{self, RecoveryPlan, RunningRecovery};
+use super::silence::{self, SilenceWatch};
 use super::{
     AdminOperation, AdminProgress, AdminRequest, HostAction, HostStep, OperationName, RefusalReason,
     Requester, WaitReason,
@@ -20,6 +22,7 @@ use super::{
 use super::{migration, refresh, uncommitted};
 use crate::failover::{Failover, Member, Refresh};
 use crate::mutation::Mutation;
+use crate::node::messages::SilenceOrder;
 use crate::node::restart::RunningState;
 use crate::policy::desired::{
     Desired, NoQuorumPolicy, OperationKind, OperationPhase, StoredOperation, known_operations,
@@ -43,6 +46,11 @@ pub(crate) struct ClusterFacts<'a> {
     pub(crate) own: u8,
     /// The members of the operational ring; 0 if there is none.
     pub(crate) members: u64,
+    /// The last view whose ring was operational, and since when, in ns.
+    pub(crate) view: View,
+    pub(crate) view_ns: u64,
+    /// The longest failure detection timeout, in ns.
+    pub(crate) timeout_ns: u64,
     pub(crate) nodes: u64,
     /// The machines that a member hears.
     pub(crate) heard: u64,
@@ -93,6 +101,9 @@ pub struct AdminMachine {
     migration_override: Option<MigrationOverride>,
     start: ClusterStart,
     overruled: OverruledDrills,
+    silence: SilenceWatch,
+    /// This daemon has had a committed configuration.
+    has_committed: bool,
     /// The step of a drill whose command has been interrupted.
     aborted_drill: Option<u64>,
     /// The step of a drill in which a service has exited on this node.
@@ -135,7 +146,7 @@ impl AdminMachine {
     pub(crate) fn changed_signals(&self, member: Member<'_>) -> Vec<SignalChange> {
         let mut changes: Vec<SignalChange> = uncommitted::changed_signals(&self.journal.ahead(), member);
         if self.configured.is_some() {
-            changes.push(self.start.signal(self.stop()));
+            changes.extend([self.start.signal(self.stop()), self.silence.signal()]);
         }
         changes
     }
@@ -152,6 +163,11 @@ impl AdminMachine {
         }
         self.journal.load(&desired.notes.operations);
         self.overruled.cancel(&mut self.journal);
+        if !self.has_committed {
+            self.silence.inherited =
+                self.journal.active().find(|operation| operation.is_silence()).map(|silence| silence.id);
+        }
+        self.has_committed |= is_committed;
         if !self.start.is_decided {
             self.start.inherited_stop = self.stop().map(|stop| stop.id);
         }
@@ -186,12 +202,37 @@ impl AdminMachine {
         } else {
             super::migration::in_force(configured, self.migration_override)
         };
-        self.overlaid.clear();
-        for operation in self.journal.current.iter().filter(|it| it.has_overlay()) {
+        for operation in self.overlaying() {
             operation.overlay(Arc::make_mut(&mut desired));
-            self.overlaid.push(overlay_id(operation));
         }
+        if self.mutation == Mutation::SilenceUnprotected && desired.cluster.silenced.is_some() {
+            Arc::make_mut(&mut desired).cluster.silenced = None;
+        }
+        self.overlaid = self.overlaying().map(overlay_id).collect();
         desired
+    }
+
+    /// The operations that change the planner's configuration.
+    fn overlaying(&self) -> impl Iterator<Item = &StoredOperation> {
+        self.journal
+            .current
+            .iter()
+            .filter(|operation| operation.has_overlay() && !self.silence.is_overdue(operation))
+    }
+
+    /// The silence that this node has to carry out, once.
+    pub(crate) const fn take_silence(&mut self) -> Option<SilenceOrder> {
+        self.silence.order.take()
+    }
+
+    /// See [`ToController::SilenceEnded`](crate::node::messages::ToController::SilenceEnded).
+    pub(crate) fn end_silence(&mut self, id: u64, has_run: bool) {
+        self.silence.end(id, has_run);
+    }
+
+    /// While a benchmark silences this node: when that is over at the latest, in ns.
+    pub(crate) fn silent_until_ns(&self) -> Option<u64> {
+        self.silence.return_by_ns()
     }
 
     fn stop(&self) -> Option<&StoredOperation> {
@@ -200,7 +241,9 @@ impl AdminMachine {
 
     /// The step of a drill whose resources are on their way out.
     pub(crate) fn drill_under_test(&self) -> Option<&StoredOperation> {
-        self.journal.current.iter().rfind(|it| it.phase == OperationPhase::Stopping && it.is_drill())
+        let mut drills =
+            self.journal.current.iter().filter(|operation| operation.is_drill() && !operation.is_silence());
+        drills.rfind(|drill| drill.phase == OperationPhase::Stopping)
     }
 
     fn next_id(&mut self, facts: &ClusterFacts<'_>) -> u64 {
@@ -263,6 +306,9 @@ impl AdminMachine {
             AdminRequest::RestartInstance(name, node) => {
                 (OperationKind::RestartResource(name.clone()), Some(node.clone()))
             }
+            AdminRequest::Silence(node, length_ms) => {
+                (OperationKind::Silence(*length_ms), Some(node.clone()))
+            }
             AdminRequest::Drill(name, node, _) => (
                 name.clone().map_or(OperationKind::DrillFencing, OperationKind::DrillMove),
                 Some(node.clone()),
@@ -303,15 +349,19 @@ impl AdminMachine {
                 let action = if desired.is_trial() { HostAction::TakeOver } else { HostAction::EndTakeover };
                 return Err(RefusalReason::Instead(HostStep { action, nodes: 0 }));
             }
-            OperationKind::DrillFencing if facts.members != facts.nodes => {
+            OperationKind::DrillFencing | OperationKind::Silence(_) if facts.members != facts.nodes => {
                 return Err(RefusalReason::Absent(facts.nodes & !facts.members));
             }
-            OperationKind::DrillMove(_) | OperationKind::DrillFencing => {
+            OperationKind::DrillMove(_) | OperationKind::DrillFencing | OperationKind::Silence(_) => {
                 let is_alone = self.journal.active().chain(self.journal.uncommitted()).next().is_none();
                 if !is_alone || targets.is_cluster_busy() || !policy::plan(desired, &status).is_idle() {
                     return Err(RefusalReason::Busy);
                 }
-                return drill::plan_drill(operation, desired, &status);
+                if !operation.is_silence() {
+                    return drill::plan_drill(operation, desired, &status);
+                }
+                silence::check(&operation, facts)?;
+                operation = silence::plan_silence(operation, desired, &status)?.0;
             }
             OperationKind::StopCluster if desired.cluster.no_quorum_policy == NoQuorumPolicy::Suicide => {
                 return Err(RefusalReason::SelfFencing);
@@ -361,6 +411,12 @@ impl AdminMachine {
             uncommitted::follow(operation, facts.machine.member());
         }
         self.journal.confirm(facts.now_ns);
+        let silence: Option<&StoredOperation> =
+            self.journal.active().find(|operation| operation.is_silencing());
+        let is_in_force: bool = silence.is_some_and(|silence| {
+            self.overlaid.contains(&overlay_id(silence)) && !self.journal.has_next_phase(silence.id)
+        });
+        self.silence.tick(silence, is_in_force && self.configured.is_some(), facts, self.mutation);
         // Daemons that are about to end an earlier stop must not end a later one.
         let last = self.stop().map(|it| it.id);
         self.end_all(|it| it.stops_cluster() && Some(it.id) != last, OperationPhase::Done, facts.now_ns);
@@ -373,8 +429,8 @@ impl AdminMachine {
             self.journal.enact(!matches!(facts.store.standing, Standing::Short(_)), facts.now_ns);
         }
         self.overruled.cancel(&mut self.journal);
-        let wanted = self.journal.current.iter().filter(|it| it.has_overlay()).map(overlay_id);
-        let configured = self.configured.clone().filter(|_| !wanted.eq(self.overlaid.iter().copied()))?;
+        let is_current: bool = self.overlaying().map(overlay_id).eq(self.overlaid.iter().copied());
+        let configured = self.configured.clone().filter(|_| !is_current)?;
         Some(self.overlay(&configured))
     }
 
@@ -448,6 +504,7 @@ impl AdminMachine {
                     status: &status,
                     plan: &plan,
                     facts,
+                    silence_result: self.silence.result(&operation, &status),
                     mutation: self.mutation,
                 };
                 if let Some(mut next) = step.advance(clock) {
@@ -479,7 +536,12 @@ impl AdminMachine {
     }
 
     pub(crate) fn next_timeout(&self, now_ns: u64) -> Option<u64> {
-        let times = [self.check_at_ns, self.start.due_ns, self.journal.next_timeout()];
+        let times = [
+            self.check_at_ns,
+            self.start.due_ns,
+            self.journal.next_timeout(),
+            self.silence.next_timeout(now_ns),
+        ];
         times.into_iter().flatten().filter(|at_ns| *at_ns > now_ns).min()
     }
 
@@ -494,6 +556,7 @@ impl AdminMachine {
             OperationKind::DrillMove(name) => {
                 OperationName::Drill(Some(name.clone()), it.node.clone().unwrap_or_default())
             }
+            OperationKind::Silence(_) => OperationName::Silence(it.node.clone().unwrap_or_default()),
             OperationKind::DrillFencing => OperationName::Drill(None, it.node.clone().unwrap_or_default()),
         };
         all.extend(migration::report(facts).filter(|_| id.is_none()));

@@ -126,6 +126,8 @@ pub(super) struct DrillStep<'a> {
     pub(super) status: &'a Status,
     pub(super) plan: &'a Plan,
     pub(super) facts: &'a ClusterFacts<'a>,
+    /// Of a silence whose first phase may end: whether it has taken place.
+    pub(super) silence_result: Option<bool>,
     pub(super) mutation: Mutation,
 }
 
@@ -138,6 +140,7 @@ impl DrillStep<'_> {
     pub(super) fn advance(&self, clock: &mut PhaseClock) -> Option<StoredOperation> {
         let (mut next, now_ns) = (self.operation.clone(), self.facts.now_ns);
         let has_passed = match next.phase {
+            Stopping if next.is_silence() => self.silence_result?,
             Stopping => self.test_result(clock)?,
             Blocked => self.fencing_result(now_ns - clock.since_ns)?,
             _ => next.unstopped.is_empty(),
@@ -145,6 +148,8 @@ impl DrillStep<'_> {
         next.unstopped.extend((!has_passed).then(|| self.node().to_owned()));
         next.phase = match next.phase {
             Stopping if has_passed && next.kind == OperationKind::DrillFencing => Blocked,
+            // A later command can end it only from here on.
+            Stopping if next.is_silence() => Stopped,
             // The node may still be a member for a moment.
             Blocked => Stopped,
             Starting => match self.move_state(&next.homes, clock) {
@@ -162,7 +167,7 @@ impl DrillStep<'_> {
     }
 
     fn move_state(&self, places: &BTreeMap<String, String>, clock: &mut PhaseClock) -> MoveState {
-        let Self { operation, configured, status, plan, facts, mutation } = *self;
+        let Self { operation, configured, status, plan, facts, mutation, .. } = *self;
         let moves = |name: &String| operation.homes.contains_key(name);
         let is_acting = status
             .instances
@@ -338,6 +343,7 @@ impl DrillStep<'_> {
         }
         // A replica needs time for its promotion score, and a node that has booted for its checks.
         let may_change = operation.kind == OperationKind::DrillFencing
+            || operation.is_silence()
             || operation.homes.keys().any(|it| is_promotable(configured, it));
         let is_online = operation.homes.values().all(|it| status.is_online(it));
         if may_change && is_online && waited_ns < REJOIN_WAIT_NS && !clock.has_timed_out(facts.now_ns) {
@@ -353,7 +359,7 @@ pub(super) fn is_node_absent(operation: &StoredOperation, facts: &ClusterFacts<'
     operation.kind == OperationKind::DrillFencing && facts.members & slots_of(operation, facts) == 0
 }
 
-fn slots_of(operation: &StoredOperation, facts: &ClusterFacts<'_>) -> u64 {
+pub(super) fn slots_of(operation: &StoredOperation, facts: &ClusterFacts<'_>) -> u64 {
     let mut nodes = facts.machine.member().resource_nodes();
     nodes.find(|(_, name)| Some(*name) == operation.node.as_deref()).map_or(0, |(slot, _)| 1 << slot)
 }
@@ -362,6 +368,7 @@ pub(super) fn progress(operation: &StoredOperation, facts: &ClusterFacts<'_>) ->
     let (node, moved) = (slots_of(operation, facts), || operation.homes.keys().cloned().collect());
     AdminProgress::Waiting(match operation.phase {
         Requested => WaitReason::Store,
+        Stopping if operation.is_silence() => WaitReason::Silence(node),
         Stopping | Starting if operation.homes.is_empty() => WaitReason::Actions,
         Stopping | Starting => WaitReason::Start(moved()),
         Blocked => HostAction::Fence.on(node),
@@ -369,6 +376,9 @@ pub(super) fn progress(operation: &StoredOperation, facts: &ClusterFacts<'_>) ->
         Stopped => WaitReason::Return,
         Done => return AdminProgress::Done,
         NotStopped => return AdminProgress::Failed(FailureReason::NotRestored),
+        NotStarted if operation.is_silence() => {
+            return AdminProgress::Failed(FailureReason::NotSilenced(node));
+        }
         NotStarted => return AdminProgress::Failed(FailureReason::TestFailed),
         Cancelled => return AdminProgress::Failed(FailureReason::Cancelled),
     })

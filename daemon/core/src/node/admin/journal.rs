@@ -75,6 +75,11 @@ impl OperationJournal {
         self.new.extract_if(.., |(.., at_ns)| *at_ns <= now_ns).count() > 0
     }
 
+    /// Whether this node is about to put a later phase of an operation in force.
+    pub(super) fn has_next_phase(&self, id: u64) -> bool {
+        self.next.contains_key(&id)
+    }
+
     pub(super) fn uncommitted(&self) -> impl Iterator<Item = &StoredOperation> {
         self.new.iter().map(|(operation, ..)| operation)
     }
@@ -99,7 +104,10 @@ impl OperationJournal {
         let (mut all, active): (Vec<_>, Vec<_>) = latest.cloned().partition(|it| it.phase.has_ended());
         let mut drills: Vec<StoredOperation> = Vec::new();
         for drill in all.extract_if(.., |it| it.is_drill() && it.phase != OperationPhase::Cancelled) {
-            drills.retain(|it| (&it.kind, &it.node) != (&drill.kind, &drill.node));
+            drills.retain(|earlier| {
+                let are_silences: bool = earlier.is_silence() && drill.is_silence();
+                !are_silences && (&earlier.kind, &earlier.node) != (&drill.kind, &drill.node)
+            });
             drills.push(drill);
         }
         let kept = drills.split_off(drills.len().saturating_sub(DRILLS_MAX));

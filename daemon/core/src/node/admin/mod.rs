@@ -4,6 +4,7 @@
 //! |---|---|---|---|
 //! | `cluster` | stop and start of the cluster, restart of a resource | the configuration's notes | the controller |
 //! | `drill` | the steps of a drill | the configuration's notes | the controller |
+//! | `silence` | the real failures of a benchmark | the configuration's notes, and signals | the controller |
 //! | `migration` | trial, takeover and the way back | the table `[migration]`, and `former-*` | the command, and the failover thread |
 //! | `recovery` | recovery | the store | the controller |
 //! | `refresh` | new probes of resources | the members' records | the controller |
@@ -28,6 +29,7 @@ mod progress;
 mod recovery;
 mod refresh;
 mod resource_reload;
+mod silence;
 mod uncommitted;
 
 pub use self::cluster::{AdminMachine, SavedOperations};
@@ -47,3 +49,6 @@ pub use self::progress::{
 pub(crate) use self::recovery::RecoveryPlan;
 pub(crate) use self::resource_reload::ResourceReloads;
 pub use self::resource_reload::{ReloadError, ReloadOrder, ReloadResults};
+pub use self::silence::{
+    SILENCE_END_REASON, SILENCE_MAX_MS, SILENCE_REASON, plan_silence, silence_protection_ms,
+};

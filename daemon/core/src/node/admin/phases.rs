@@ -133,7 +133,9 @@ impl<'a> TargetResources<'a> {
             _ if operation.phase.holds() && !is_stopped && may_change => return None,
             OperationKind::StopCluster if is_stopped => Stopped,
             OperationKind::StopCluster => Blocked,
-            OperationKind::DrillMove(_) | OperationKind::DrillFencing => return None,
+            OperationKind::DrillMove(_) | OperationKind::DrillFencing | OperationKind::Silence(_) => {
+                return None;
+            }
             OperationKind::RestartResource(_) if operation.phase.holds() => {
                 let is_lost = |state: NodeState| matches!(state, NodeState::Unseen | NodeState::Unclean);
                 let unknown = self.status.nodes.iter().filter(|it| is_lost(it.state) && !it.probed);

@@ -84,8 +84,8 @@ impl OverruledDrills {
         self.0
             .retain(|id| journal.active().chain(journal.uncommitted()).any(|operation| operation.id == *id));
         for drill in journal.current.iter_mut().filter(|operation| self.0.contains(&operation.id)) {
-            // A node that is about to be fenced has to stay empty.
-            if drill.phase != OperationPhase::Blocked {
+            // A node that is about to be fenced has to stay empty, and a silent one protected.
+            if drill.phase != OperationPhase::Blocked && !drill.is_silencing() {
                 drill.phase = OperationPhase::Cancelled;
                 drill.homes.clear();
             }

@@ -20,6 +20,8 @@ pub enum AdminRequest {
     /// Moves a resource to the node with this name and back; without one, empties the node for its fencing. The number is a digest of the
     /// configuration.
     Drill(Option<String>, String, u32),
+    /// Has the node with this name fall silent for so many ms, and restores the placement.
+    Silence(String, u32),
     /// Declares all absent nodes off, or goes on from the newest store that is left.
     Recover(RecoveryCause),
 }
@@ -57,6 +59,7 @@ pub enum OperationName {
     RestartDaemon,
     ChangeNodes,
     Drill(Option<String>, String),
+    Silence(String),
     Trial,
     Takeover,
 }
@@ -73,6 +76,7 @@ impl From<&AdminRequest> for OperationName {
             AdminRequest::Refresh(..) => Self::Refresh,
             AdminRequest::Drill(name, node, _) => Self::Drill(name.clone(), node.clone()),
             AdminRequest::AbortDrill => Self::Drill(None, String::new()),
+            AdminRequest::Silence(node, _) => Self::Silence(node.clone()),
             AdminRequest::Recover(_) => Self::Recover,
         }
     }
@@ -133,6 +137,8 @@ pub enum WaitReason {
     Actions,
     /// The former nodes of a drill's resources are not ready for them yet.
     Return,
+    /// This node has to fall silent, and be back.
+    Silence(u64),
     /// A step that no daemon can take.
     Host(HostStep),
 }
@@ -214,6 +220,8 @@ pub enum RefusalReason {
     Unmanaged(Vec<(String, String)>),
     /// A drill cannot move this resource, for this reason.
     NotMovable(String, String),
+    /// A benchmark's silence would do harm, or show nothing, for this reason.
+    UnsafeSilence(String),
     /// Another operation or an action is under way.
     Busy,
     /// With `no_quorum_policy = "suicide"` the last node would fence itself.
@@ -241,6 +249,8 @@ pub enum FailureReason {
     NotStarted,
     /// The node has failed the test of a drill.
     TestFailed,
+    /// The silence of this node has not begun, or the node has not returned in time.
+    NotSilenced(u64),
     /// It has passed, but resources are not back on their former nodes.
     NotRestored,
     /// The cluster was started again.

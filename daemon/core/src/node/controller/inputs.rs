@@ -177,6 +177,7 @@ impl Controller {
                 self.change_authority(|it| it.heard = daemons);
             }
             ToController::Restarted(slot) => self.devices.power_off.restarted(slot),
+            ToController::SilenceEnded { id, has_run } => self.admin.end_silence(id, has_run),
             ToController::Renew => self.give(Input::Renew),
             ToController::Leaving => {
                 self.busy_until_ns = Some(0);

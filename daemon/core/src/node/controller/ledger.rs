@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::failover::{Ended, Key, Version};
 use crate::limits::STATE_TEXT_MAX;
-use crate::node::admin::Requester;
+use crate::node::admin::{Requester, SILENCE_END_REASON, SILENCE_REASON};
 use crate::policy::desired::{Desired, Memory, Notes, OperationKind, OperationPhase, StoredOperation};
 use crate::policy::status::HardError;
 use crate::state::Standing;
@@ -254,6 +254,11 @@ fn phase_reason(operation: &StoredOperation) -> String {
             format!("a drill has tested {name} on {node}, and restores the placement")
         }
         OperationKind::DrillFencing => format!("a drill tests the fencing of {node}"),
+        OperationKind::Silence(_) if operation.is_silencing() => format!("{SILENCE_REASON}{node}"),
+        OperationKind::Silence(_) if operation.phase == OperationPhase::Requested => {
+            format!("a benchmark of {node} begins")
+        }
+        OperationKind::Silence(_) => format!("{SILENCE_END_REASON}{node}, and restores the placement"),
         OperationKind::RestartResource(name) => format!("the restart of {name}"),
     }
 }

@@ -124,6 +124,8 @@ pub struct Controller {
     /// The last regular configuration of the ring, and whether it has ended.
     view: View,
     is_apart: bool,
+    /// When it began, in ns.
+    view_ns: u64,
     version: Option<Version>,
     desired: Option<Arc<Desired>>,
     /// Resources that the previous daemon left, until there is a cluster configuration.
@@ -173,6 +175,7 @@ impl Controller {
             routed_moves: RoutedMoves::default(),
             view: View::NONE,
             is_apart: true,
+            view_ns: 0,
             version: None,
             desired: None,
             left: Vec::new(),
@@ -337,7 +340,7 @@ impl Controller {
     }
 
     fn enter(&mut self, view: View, status: ViewStatus, protocol: u8) {
-        (self.view, self.is_apart) = (view, false);
+        (self.view, self.is_apart, self.view_ns) = (view, false, self.now_ns);
         self.routed_moves = RoutedMoves::default();
         self.switch_roster(view);
         if view.members != 1 << self.config.own {

@@ -8,7 +8,7 @@ use crate::node::admin::{
     AdminMachine, AdminOperation, AdminProgress, AdminRequest, ClusterFacts, FirstStep, RecoveryPlan,
     RefusalReason, Requester,
 };
-use crate::node::messages::ToReplication;
+use crate::node::messages::{ToReplication, ToSupervisor};
 use crate::policy::status::Instance;
 use crate::slots::bits;
 
@@ -57,6 +57,9 @@ impl Controller {
             desired: self.desired.as_deref(),
             own: self.config.own,
             members: if self.is_apart { 0 } else { self.view.members },
+            view: self.view,
+            view_ns: self.view_ns,
+            timeout_ns: self.devices.power_off.timeout_ns,
             nodes: self.nodes.slots(),
             heard: if self.mutation == Mutation::HeardConfirmed { 0 } else { self.survival.heard },
             protocol: self.machine.member().protocol(),
@@ -87,6 +90,9 @@ impl Controller {
         }
         if let Some(planned) = planned {
             self.apply(self.ledger.version().unwrap_or(Version::UNCONFIRMED), &planned);
+        }
+        if let Some(order) = self.admin.take_silence() {
+            self.outputs.push_back(Output::Supervisor(ToSupervisor::Silence(order)));
         }
         self.ledger.set_operations(self.admin.proposal());
     }

@@ -238,6 +238,7 @@ impl Controller {
             routed_moves: _,
             hot_standby: _,
             view: _,
+            view_ns: _,
             is_apart: _,
             // A node that was confirmed off may return during the restart, so a pending confirmation has to be repeated.
             survival: _,
@@ -309,7 +310,9 @@ impl Controller {
     /// A graceful restart is asked for. It would interrupt running actions, fencings and scripts.
     pub(super) fn drain(&mut self) {
         self.drain.is_waiting = true;
-        self.outputs.push_back(Output::Draining(Some(self.actions.busy_until_ns())));
+        // The next daemon would not feed the watchdog for the rest of a silence.
+        let until_ns: u64 = self.actions.busy_until_ns().max(self.admin.silent_until_ns().unwrap_or(0));
+        self.outputs.push_back(Output::Draining(Some(until_ns)));
     }
 
     pub(super) fn run_drain(&mut self) {
@@ -320,6 +323,7 @@ impl Controller {
             && self.notifications.is_idle()
             && self.reloads.is_idle()
             && self.ledger.is_idle()
+            && self.admin.silent_until_ns().is_none()
         {
             self.drain.end(self.now_ns);
             self.outputs.push_back(Output::Draining(None));

@@ -35,6 +35,10 @@ pub trait Kernel: Words + Sized {
     fn hand_over(&mut self, until_ns: u64);
     /// Stops sending and answering heartbeats.
     fn close(&mut self);
+    /// Drops all heartbeats and gated packets until this time. Returns whether this plane can.
+    fn fall_silent(&mut self, _until_ns: u64) -> bool {
+        true
+    }
     /// Begins a new log of the packets that pass a gate.
     fn open_gate_log(&mut self, _gate: usize) {}
     /// Probes all peers once more, at this time. Grants travel in heartbeats, so a lease need not wait for the next one.
@@ -174,6 +178,8 @@ pub enum Output {
     Told(Told),
     /// An event of a view.
     Event { event: ViewEvent, view: View, stamp_ns: u64 },
+    /// The kernel is silent for a benchmark. The daemon's own messages are to be dropped meanwhile, in both directions.
+    Silence { from_ns: u64, until_ns: u64 },
     /// A clean shutdown has begun.
     Stopping,
     /// The daemon exits. After a graceful restart the kernel goes on for it.

@@ -8,8 +8,10 @@ mod continuity;
 mod gates;
 mod heard;
 mod interface;
+mod queries;
 mod reload;
 mod shutdown;
+mod silence;
 mod takeover;
 mod watchdog;
 
@@ -27,6 +29,7 @@ pub use self::gates::{EarlierLeases, Gate};
 pub use self::interface::{Config, GateChange, Handover, Input, Kernel, Output, Startup, ViewEvent};
 pub use self::reload::PreviousConfig;
 use self::shutdown::Shutdown;
+use self::silence::Silence;
 use self::takeover::Takeover;
 use self::watchdog::{Conditions, Watchdog};
 pub use self::watchdog::{WatchdogAction, WatchdogConfig};
@@ -56,6 +59,7 @@ pub struct Supervisor {
     takeover: Takeover,
     watchdog: Watchdog,
     shutdown: Shutdown,
+    silence: Silence,
     continuity: Continuity,
     reported: Reported,
     /// A view that is to be replaced, and whether that is because its ring was lost.
@@ -138,6 +142,7 @@ impl Supervisor {
             takeover: Takeover::default(),
             watchdog: Watchdog::new(config.watchdog, startup.armed_watchdog, mutation),
             shutdown: Shutdown::default(),
+            silence: Silence::default(),
             continuity: Continuity::default(),
             reported: Reported {
                 row: 0,
@@ -235,6 +240,7 @@ impl Supervisor {
         machines
             .into_iter()
             .chain([self.gates.alone_at_ns, self.gates.step_at_ns, self.shutdown.exit_at_ns])
+            .chain([self.silence.next_timeout()])
             .flatten()
             .min()
     }
@@ -265,8 +271,11 @@ impl Supervisor {
             self.shutdown.handover_until_ns = 0;
             self.say(kernel);
         }
+        let stays: bool = !self.shutdown.has_begun() && !self.is_handing_over(now_ns);
+        self.silence.tick(stays.then_some(self.membership.installed().view), kernel, &mut self.outputs);
         let conditions = Conditions {
             has_lease: has_lease(kernel, now_ns),
+            is_silenced: self.silence.feeds_watchdog() && self.mutation != Mutation::SilenceStarves,
             is_stopping: self.shutdown.has_begun(),
             is_changing_nodes: self.membership.underway().is_some(),
         };
@@ -324,6 +333,9 @@ impl Supervisor {
                 self.outputs.extend(self.takeover.withdraw(view, installed, self.mutation));
             }
             ToSupervisor::Watchdog(demand) => self.watchdog.set_demand(demand),
+            ToSupervisor::Silence(order) => {
+                self.silence = Silence::schedule(order, self.config.membership.interval_ns, now_ns);
+            }
             ToSupervisor::Starve => self.watchdog.starve(),
             ToSupervisor::Unwatched => self.watchdog.is_released = true,
             ToSupervisor::Busy(until_ns) => self.shutdown.wait_for_actions(until_ns, now_ns),
@@ -619,61 +631,6 @@ impl Supervisor {
 
     fn event(&mut self, event: ViewEvent, view: View, stamp_ns: u64) {
         self.outputs.push_back(Output::Event { event, view, stamp_ns });
-    }
-
-    /// The slots of the other configured nodes.
-    pub fn peers(&self) -> impl Iterator<Item = u8> {
-        self.config.detector.peers.iter().copied().filter(|slot| *slot != self.config.membership.own)
-    }
-
-    /// The state of links and peers.
-    pub const fn detector(&self) -> &Detector {
-        &self.detector
-    }
-
-    /// The handshake.
-    pub const fn handshake(&self) -> &Handshake {
-        &self.handshake
-    }
-
-    /// The keys of all nodes.
-    pub const fn keyring(&self) -> &Keyring {
-        &self.keyring
-    }
-
-    /// Views and quorum.
-    pub const fn membership(&self) -> &Membership {
-        &self.membership
-    }
-
-    /// The gates of the `[[address]]` entries.
-    pub fn gates(&self) -> &[Gate] {
-        &self.gates.all
-    }
-
-    /// Lease events that were lost, and made up for.
-    pub const fn events_lost(&self) -> u64 {
-        self.gates.events_lost
-    }
-
-    /// The incarnation of another machine with this node's id.
-    pub const fn duplicate(&self) -> Option<u64> {
-        self.duplicate
-    }
-
-    /// Whether a shutdown has begun.
-    pub const fn is_stopping(&self) -> bool {
-        self.shutdown.has_begun()
-    }
-
-    /// Whether the daemon has given up its gates and is about to exit.
-    pub const fn is_leaving(&self) -> bool {
-        self.shutdown.exit_at_ns.is_some()
-    }
-
-    /// Whether a graceful restart is announced.
-    pub const fn is_handing_over(&self, now_ns: u64) -> bool {
-        self.shutdown.handover_until_ns > now_ns
     }
 }
 

@@ -80,6 +80,8 @@ pub(super) struct Watchdog {
 #[derive(Clone, Copy)]
 pub(super) struct Conditions {
     pub(super) has_lease: bool,
+    /// A benchmark has silenced this node, and it is not overdue.
+    pub(super) is_silenced: bool,
     pub(super) is_stopping: bool,
     pub(super) is_changing_nodes: bool,
 }
@@ -157,7 +159,8 @@ impl Watchdog {
         }
         self.starves &= !is_idle;
         let interval_ns = u64::from(armed_s) * 1_000_000_000 / WATCHDOG_FEEDS;
-        if now_ns >= self.fed_ns + interval_ns && (is_idle || self.may_feed(now.has_lease, now_ns)) {
+        let may_feed: bool = is_idle || self.may_feed(now.has_lease || now.is_silenced, now_ns);
+        if now_ns >= self.fed_ns + interval_ns && may_feed {
             self.fed_ns = now_ns;
             out.push_back(Output::Watchdog(WatchdogAction::Feed));
         }

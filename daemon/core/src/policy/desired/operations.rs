@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{AttributeTest, Comparison, Condition, Desired, Location, Node, Role, Rule};
+use super::{AttributeTest, Comparison, Condition, Desired, Location, Meta, Node, Resource, Role, Rule};
 use crate::policy::score::Score;
 
 /// What an operation does.
@@ -22,7 +22,12 @@ pub enum OperationKind {
     DrillMove(String),
     /// Empties a node, waits until it is fenced and has joined again, and moves its resources back.
     DrillFencing,
+    /// Has a node fall silent for so many ms, and moves its resources back.
+    Silence(u32),
 }
+
+/// A silent node needs a grace period to wait in. This one extends no watchdog's timeout.
+const SILENCE_GRACE_MS: u64 = 300;
 
 /// How far an operation is. Phases only rise. `node::admin::drill` says what they mean in a drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -106,9 +111,22 @@ impl StoredOperation {
         }
     }
 
-    /// Whether it is a step of a drill.
+    /// Whether it is a step of a drill, or a silence. Both restore the placement, and yield to a later command.
     pub const fn is_drill(&self) -> bool {
-        matches!(self.kind, OperationKind::DrillMove(_) | OperationKind::DrillFencing)
+        matches!(
+            self.kind,
+            OperationKind::DrillMove(_) | OperationKind::DrillFencing | OperationKind::Silence(_)
+        )
+    }
+
+    /// Whether it is a benchmark's silence.
+    pub const fn is_silence(&self) -> bool {
+        matches!(self.kind, OperationKind::Silence(_))
+    }
+
+    /// Whether its node may be silent now.
+    pub fn is_silencing(&self) -> bool {
+        self.is_silence() && self.phase == OperationPhase::Stopping
     }
 
     /// Whether it holds resources stopped.
@@ -137,7 +155,7 @@ impl StoredOperation {
         let node = self.node.as_deref().unwrap_or_default();
         match &self.kind {
             _ if !self.has_overlay() => {}
-            OperationKind::DrillMove(_) | OperationKind::DrillFencing
+            OperationKind::DrillMove(_) | OperationKind::DrillFencing | OperationKind::Silence(_)
                 if self.phase == OperationPhase::Starting =>
             {
                 self.homes.iter().for_each(|(name, home)| desired.confine(name, home, "drill"));
@@ -152,6 +170,12 @@ impl StoredOperation {
                 Some(known) => known.standby = true,
                 None => desired.nodes.push(Node { name: node.to_owned(), standby: true, ..Node::default() }),
             },
+            OperationKind::Silence(_) => {
+                desired.cluster.silenced.clone_from(&self.node);
+                if desired.cluster.grace_period_ms == 0 {
+                    desired.cluster.grace_period_ms = SILENCE_GRACE_MS;
+                }
+            }
             OperationKind::StopCluster => desired.cluster.stop_all_resources = self.phase.holds(),
             OperationKind::RestartResource(name) if self.node.is_some() => {
                 let ban = desired.clone_around(name).map(|clone| Location {
@@ -213,6 +237,15 @@ impl Desired {
             self.resources.iter().find(|it| it.name == name).and_then(|it| self.whole(it).meta.target_role);
         let outer = [group.map(|it| &it.meta), clone.map(|it| &it.meta), Some(&self.defaults)];
         own.or_else(|| outer.into_iter().flatten().find_map(|it| it.target_role)) == Some(Role::Stopped)
+    }
+
+    /// A resource's meta attributes, with those of its template, group and clone, and the defaults.
+    pub(crate) fn effective_meta(&self, resource: &Resource) -> Meta {
+        let group = self.groups.iter().find(|group| group.members.contains(&resource.name));
+        let clone =
+            self.clones.iter().find(|clone| clone.of == *group.map_or(&resource.name, |group| &group.name));
+        let outer = [group.map(|group| &group.meta), clone.map(|clone| &clone.meta), Some(&self.defaults)];
+        outer.into_iter().flatten().fold(self.whole(resource).meta.clone(), |meta, outer| meta.or(outer))
     }
 
     /// The clone with this name, or of the resource or group with this name.

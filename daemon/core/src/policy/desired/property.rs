@@ -45,6 +45,10 @@ pub struct Properties {
     /// The default is not written, so that builds without this key can read an unchanged configuration.
     #[serde(skip_serializing_if = "is_default_grace")]
     pub grace_period_ms: u64,
+    /// The node that a benchmark silences. Only the planner's copy has one. Its time in the grace period stays zero, its loss is not
+    /// counted, and its watchdog is not relied on.
+    #[serde(skip)]
+    pub silenced: Option<String>,
     /// Lost nodes are fenced. Without it what needs fencing is taken for dead unseen.
     pub stonith_enabled: bool,
     /// What fencing does to a node.
@@ -124,6 +128,7 @@ impl Default for Properties {
             availability_first: None,
             gateways: Vec::new(),
             grace_period_ms: GRACE_PERIOD_MS,
+            silenced: None,
             stonith_enabled: true,
             stonith_action: FenceAction::Reboot,
             stonith_timeout_ms: 60_000,

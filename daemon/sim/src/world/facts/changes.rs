@@ -104,6 +104,7 @@ impl World {
                 changes.resources.extend(desired.primitives_of(name))
             }
             OperationKind::DrillFencing => changes.emptied |= node,
+            OperationKind::Silence(_) => {}
         }
     }
 }

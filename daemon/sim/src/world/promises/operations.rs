@@ -166,7 +166,8 @@ pub(crate) fn stuck(world: &World) -> Option<Broken> {
         return None;
     }
     let is_dwelling = |name: &OperationName| {
-        matches!(name, OperationName::Drill(..)) && world.now_ns < world.facts.changed_ns + STEP_NS + DWELL_NS
+        matches!(name, OperationName::Drill(..) | OperationName::Silence(_))
+            && world.now_ns < world.facts.changed_ns + STEP_NS + DWELL_NS
     };
     let (slot, operation) = pending(world).filter(|(_, operation)| !is_dwelling(&operation.name)).find(|(_, it)| {
         matches!(&it.progress, AdminProgress::Waiting(why) if !matches!(why, WaitReason::Host(_) | WaitReason::Join(_)))

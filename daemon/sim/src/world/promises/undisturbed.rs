@@ -47,6 +47,11 @@ pub(crate) fn by_fencing(world: &World, target: u8) -> Option<Broken> {
     steady(world).map(|_| ("undisturbed", format!("{target} is fenced")))
 }
 
+/// A watchdog resets a node.
+pub(crate) fn by_reset(world: &World, slot: u8) -> Option<Broken> {
+    steady(world).map(|_| ("undisturbed", format!("the watchdog of {slot} resets it")))
+}
+
 /// A node that has been running and within reach for a while cannot be declared off.
 pub(crate) fn by_confirmation(world: &World, slot: u8, target: u8) -> Option<Broken> {
     (world.now_ns > world.facts.network.heard_since_ns(slot, target)? + NOTICE_NS)

@@ -117,6 +117,7 @@ impl World {
         let inputs = SnapshotInputs {
             time_ms: self.wall_ns() / MS,
             node: NodeSample {
+                hooks: Default::default(),
                 status: self.daemon_status(slot),
                 quorum: self.quorum_report(slot),
                 peers: (0..self.plan.nodes).map(|peer| self.peer_report(slot, peer)).collect(),

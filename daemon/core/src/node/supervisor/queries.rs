@@ -1,0 +1,64 @@
+//! What the supervisor's thread may read of it.
+
+use super::{Gate, Supervisor};
+use crate::detector::Detector;
+use crate::handshake::Handshake;
+use crate::keyring::Keyring;
+use crate::membership::Membership;
+
+impl Supervisor {
+    /// The slots of the other configured nodes.
+    pub fn peers(&self) -> impl Iterator<Item = u8> {
+        self.config.detector.peers.iter().copied().filter(|slot| *slot != self.config.membership.own)
+    }
+
+    /// The state of links and peers.
+    pub const fn detector(&self) -> &Detector {
+        &self.detector
+    }
+
+    /// The handshake.
+    pub const fn handshake(&self) -> &Handshake {
+        &self.handshake
+    }
+
+    /// The keys of all nodes.
+    pub const fn keyring(&self) -> &Keyring {
+        &self.keyring
+    }
+
+    /// Views and quorum.
+    pub const fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// The gates of the `[[address]]` entries.
+    pub fn gates(&self) -> &[Gate] {
+        &self.gates.all
+    }
+
+    /// Lease events that were lost, and made up for.
+    pub const fn events_lost(&self) -> u64 {
+        self.gates.events_lost
+    }
+
+    /// The incarnation of another machine with this node's id.
+    pub const fn duplicate(&self) -> Option<u64> {
+        self.duplicate
+    }
+
+    /// Whether a shutdown has begun.
+    pub const fn is_stopping(&self) -> bool {
+        self.shutdown.has_begun()
+    }
+
+    /// Whether the daemon has given up its gates and is about to exit.
+    pub const fn is_leaving(&self) -> bool {
+        self.shutdown.exit_at_ns.is_some()
+    }
+
+    /// Whether a graceful restart is announced.
+    pub const fn is_handing_over(&self, now_ns: u64) -> bool {
+        self.shutdown.handover_until_ns > now_ns
+    }
+}

@@ -1,0 +1,150 @@
+//! This node's part in measuring a real failure: the times of its own events, and the probe of the address.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ringbeat_admin::measure::{ClientGap, FailureStamps, ProbeOrder};
+use ringbeat_config::Config;
+use ringbeat_control::{Client, Event, EventRecord, ScriptEvent};
+use ringbeat_probe::{ProbeMethod, ProbeTarget, Prober, source_for};
+
+use crate::address::announcement;
+use crate::sys::clock::boot_ns;
+
+/// The probe of a command that was killed ends after this time.
+const PROBE_LIFE_NS: u64 = 180_000_000_000;
+/// The probe's thread publishes its results this often.
+const TURN: Duration = Duration::from_millis(20);
+/// An address has so many turns to answer.
+const ANSWER_TURNS: u32 = 50;
+/// The shortest interval that a client may ask for.
+const INTERVAL_MIN_US: u64 = 200;
+/// The gaps that one answer holds.
+const GAPS_MAX: usize = 1000;
+
+/// What the probe's thread has found.
+#[derive(Default)]
+struct ProbeResults {
+    answered_ns: Option<u64>,
+    gaps: VecDeque<ClientGap>,
+}
+
+/// Shared with that thread.
+#[derive(Default)]
+struct RunningProbe {
+    until_ns: AtomicU64,
+    results: Mutex<ProbeResults>,
+}
+
+impl RunningProbe {
+    fn start(target: &ProbeTarget) -> Result<Arc<Self>, String> {
+        if target.method == ProbeMethod::Ping
+            && source_for(target.address).is_ok_and(|own| own == target.address)
+        {
+            return Err("it has the address itself".to_owned());
+        }
+        let mut prober: Prober = Prober::open(target, boot_ns).map_err(|error| error.to_string())?;
+        let probe = Arc::new(Self { until_ns: AtomicU64::new(boot_ns() + PROBE_LIFE_NS), ..Self::default() });
+        let shared: Arc<Self> = Arc::clone(&probe);
+        let run = move || {
+            while boot_ns() < shared.until_ns.load(Ordering::Relaxed) {
+                prober.run_for(TURN.as_nanos() as u64);
+                let mut results = shared.results();
+                results.answered_ns = prober.meter.answered_ns;
+                for gap in prober.meter.take_gaps() {
+                    results.gaps.push_back(ClientGap { to_ns: gap.to_ns, outage_ns: gap.outage_ns });
+                }
+                results.gaps.truncate(GAPS_MAX);
+            }
+        };
+        let thread = std::thread::Builder::new().name("ringbeat-client".to_owned()).stack_size(128 << 10);
+        thread.spawn(run).map_err(|error| format!("cannot start a thread: {error}"))?;
+        Ok(probe)
+    }
+
+    fn results(&self) -> MutexGuard<'_, ProbeResults> {
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for an answer from now on.
+    fn is_answered(&self) -> bool {
+        let since_ns: u64 = boot_ns();
+        (0..ANSWER_TURNS).any(|_| {
+            std::thread::sleep(TURN);
+            self.results().answered_ns > Some(since_ns)
+        })
+    }
+}
+
+#[derive(Default)]
+pub(super) struct BenchmarkPart {
+    armed_ns: u64,
+    probe: Option<Arc<RunningProbe>>,
+}
+
+impl BenchmarkPart {
+    /// Forgets the last failure. Returns whether the address answers, if this node is to probe it.
+    pub(super) fn arm(
+        &mut self,
+        address: Option<IpAddr>,
+        order: Option<ProbeOrder>,
+    ) -> Option<Result<(), String>> {
+        self.armed_ns = boot_ns();
+        if let Some(address) = address {
+            announcement::watch(address);
+        }
+        let target: Option<ProbeTarget> = address.zip(order).map(|(address, order)| ProbeTarget {
+            address,
+            method: if order.is_arp { ProbeMethod::Arp } else { ProbeMethod::Ping },
+            interface: None,
+            interval_ns: order.interval_us.clamp(INTERVAL_MIN_US, 1_000_000) * 1000,
+        });
+        if let Some(probe) = self.probe.take() {
+            probe.until_ns.store(0, Ordering::Relaxed);
+        }
+        let target: ProbeTarget = target?;
+        Some(RunningProbe::start(&target).and_then(|probe| {
+            let is_answered: bool = probe.is_answered();
+            self.probe = Some(probe);
+            if is_answered { Ok(()) } else { Err("it gets no answer".to_owned()) }
+        }))
+    }
+
+    pub(super) fn stamps(
+        &self,
+        config: &Config,
+        silenced: &str,
+        clock_offset_ns: Option<i64>,
+    ) -> Option<FailureStamps> {
+        let mut events: Vec<EventRecord> =
+            Client::connect(config.cluster().control()).ok()?.events(None, None).ok()?;
+        events.retain(|event| event.told_ns >= self.armed_ns);
+        let first = |is_wanted: &dyn Fn(&EventRecord) -> bool| events.iter().find(|event| is_wanted(event));
+        let is_about_it = |event: &EventRecord| event.node.as_deref() == Some(silenced);
+        let is_left_out = |event: &EventRecord| matches!(&event.details, Event::Install { left, .. } if left.iter().any(|name| name == silenced));
+        let install: Option<&EventRecord> = first(&is_left_out);
+        let view_ns: Option<u64> = install.map(|event| event.stamp_ns);
+        let is_new_lease = |event: &EventRecord| {
+            event.details == Event::LeaseGained && install.is_some_and(|install| event.view == install.view)
+        };
+        let is_detection =
+            |event: &EventRecord| matches!(event.details, Event::PeerDown { .. }) && is_about_it(event);
+        let is_answered: bool = self.probe.as_ref().is_some_and(|probe| probe.is_answered());
+        let gaps = self.probe.iter().flat_map(|probe| probe.results().gaps.clone());
+        Some(FailureStamps {
+            clock_offset_ns,
+            silenced_ns: first(&|event| ScriptEvent::of(event) == Some(ScriptEvent::Silenced))
+                .map(|event| event.stamp_ns),
+            detected_ns: first(&is_detection).map(|event| event.told_ns),
+            view_ns,
+            // The kernel may stamp the lease before the daemon has stamped its view.
+            lease_ns: first(&is_new_lease).and_then(|event| view_ns.max(Some(event.stamp_ns))),
+            announced_ns: announcement::first_ns(),
+            gaps: gaps.collect(),
+            is_answered,
+        })
+    }
+}
