@@ -55,6 +55,8 @@ exemptions! {
     Unprobed: "Before the first probe",
     /// A node has been absent since the others started, and may be booting.
     LateNode: "Late node",
+    /// A node has really failed in a benchmark's silence, and its protection has yet to end.
+    SilencedNode: "Failure during a benchmark",
     /// A node cannot read the configuration.
     OldBuild: "Older release",
 }

@@ -68,6 +68,8 @@ pub(crate) struct Administrator {
     pub(crate) rekeyed: u64,
     /// The silences that have begun.
     pub(crate) silences: u32,
+    /// The node of the last silence that was asked for, when that was, and its length in ms.
+    pub(crate) last_silence: Option<(u8, u64, u32)>,
 }
 
 impl Administrator {
@@ -146,6 +148,10 @@ impl World {
         }
         if *request == AdminRequest::StopCluster {
             self.nodes.iter_mut().for_each(|it| it.daemon.has_started_into_stop = false);
+        }
+        if let AdminRequest::Silence(name, length_ms) = request {
+            let node: Option<u8> = (0..self.plan.nodes).find(|slot| *name == format!("n{slot}"));
+            self.upper.admin.last_silence = node.map(|node| (node, self.now_ns, *length_ms));
         }
         super::promises::last_word::note_request(self, request);
         let until_ns =

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ringbeat_core::failover::{Key, watchdog_wait_ms};
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::node::admin::silence_protection_ms;
 use ringbeat_core::policy::BOOT_WAIT_MS;
 use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, Role};
 
@@ -208,10 +209,20 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
                 members,
                 has(Fence::Required) || has(Fence::None),
             ))
+            || Exemption::SilencedNode
+                .excuses(has(Fence::Required) && protects_absent_node(world, desired, members))
             || has_blocked_ring(world, members)
     };
     (!sets().any(is_excused))
         .then(|| ("service", format!("nodes {members:b} may run {}, and do not", resource.name)))
+}
+
+/// Whether the members hold off the fencing of a node that has failed in a benchmark's silence.
+fn protects_absent_node(world: &World, desired: &Desired, members: u64) -> bool {
+    world.upper.admin.last_silence.is_some_and(|(slot, since_ns, length_ms)| {
+        let delay_ms: u64 = silence_protection_ms(length_ms, desired) + desired.longest_delay_ms();
+        members >> slot & 1 == 0 && world.now_ns < since_ns + delay_ms * MS + STEP_NS
+    })
 }
 
 /// Its address was that of a resource which the cluster must not stop now.
