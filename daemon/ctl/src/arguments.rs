@@ -108,18 +108,23 @@ pub(crate) enum Format {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Show the cluster on one screen and follow its changes.
+    /// Show the cluster on one page and follow its changes.
+    ///
+    /// On a terminal, the arrow keys scroll and q quits. `ringbeat top` adds the heartbeats of all nodes, and lets you select.
     Mon(MonOptions),
-    /// Show live heartbeat timing, resources and events.
+    /// Watch all nodes, links, resources and events, and act on them.
+    ///
+    /// Shows how each node hears each other one, and each link's margin to the timeout in the last day. Press ? for the keys.
     Top,
     /// Print this node's metrics in the Prometheus text format.
     Metrics,
-    /// Show this node's state, quorum, membership and lease.
+    /// Show this daemon's internals; `mon` shows the cluster.
     Status,
     /// Show heartbeat links: round-trip times, losses and drops.
     Link {
-        /// Show only this link.
-        id: Option<u8>,
+        /// Show only this link, by id or interface.
+        #[arg(value_parser = crate::link_name::parse)]
+        link: Option<String>,
     },
     /// Print each heartbeat that the kernel handles, and its verdict.
     ///
@@ -199,16 +204,21 @@ pub(crate) enum Verb {
     Doctor,
     /// Write an archive for a bug report, without keys or passwords.
     Report(ReportOptions),
-    /// Measure how soon a failed peer is detected.
+    /// Measure detection latency, or the outage of real failures.
     ///
     /// Failures are simulated in a test session beside the real heartbeats, so membership and resources are not affected.
-    /// Exits with 5 if a peer or link was skipped.
-    Bench(BenchOptions),
-    /// Count each profile's false alarms, and recommend one.
+    /// `bench crash` causes real ones. Ctrl-C keeps the result so far. Exits with 5 if a peer or link was skipped.
+    Bench(Box<BenchOptions>),
+    /// Count each timeout's false alarms, and recommend one.
     ///
-    /// All profiles run in a test session beside the real heartbeats, so membership and resources are not affected.
-    /// Exits with 5 if no profile fits, or a peer or link was skipped.
+    /// All timeouts run in a test session beside the real heartbeats, so membership and resources are not affected. Ctrl-C keeps
+    /// the result so far. Exits with 5 if no timeout up to 500 ms fits, or a peer or link was skipped.
     Tune(TuneOptions),
+    /// Measure the outages of an address, as a client sees them.
+    ///
+    /// Needs no daemon and no key, so it runs on any machine and against any engine. Prints each outage, and a summary at the
+    /// end or on Ctrl-C. Exits with 5 if the address does not answer at the end.
+    Probe(crate::probe::ProbeOptions),
     /// Apply a changed ringbeat.toml to this node's running daemon.
     ///
     /// Lists the changes that took effect, and those that need a restart. An invalid file changes nothing. Run it on every
@@ -363,7 +373,7 @@ mod tests {
     fn fits(command: &mut clap::Command) {
         let help = command.render_help().to_string();
         let wide = help.lines().find(|line| line.chars().count() > 80);
-        let lines_max = if command.get_name() == "ringbeat" { 62 } else { 55 };
+        let lines_max = if command.get_name() == "ringbeat" { 63 } else { 55 };
         assert!(wide.is_none() && help.lines().count() < lines_max, "{wide:?}\n{help}");
         command.get_subcommands_mut().for_each(fits);
     }

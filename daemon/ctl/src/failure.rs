@@ -54,12 +54,12 @@ pub(crate) enum Failure {
     #[error(transparent)]
     Setup(#[from] SetupError),
     /// A link that is not in the daemon's configuration.
-    #[error("there is no link {id}")]
+    #[error("there is no link {name}")]
     NoSuchLink {
         /// The one that was asked for.
-        id: u8,
+        name: String,
         /// Those that there are.
-        known: Vec<u8>,
+        known: Vec<String>,
     },
     /// A node that is not in the daemon's configuration.
     #[error("there is no node {name}")]
@@ -206,10 +206,7 @@ impl Failure {
             Self::Import(error) => Some(error.help.clone()),
             Self::Key(error) => Some(error.help()),
             Self::Setup(error) => Some(error.help.clone()),
-            Self::NoSuchLink { known, .. } => {
-                let known = known.iter().map(u8::to_string).collect::<Vec<_>>().join(", ");
-                Some(format!("the links are: {known}"))
-            }
+            Self::NoSuchLink { known, .. } => Some(format!("the links are: {}", known.join(", "))),
             Self::NoSuchNode { known, .. } => Some(format!("the nodes are: {}", known.join(", "))),
             Self::NoSuchResource { nearest: Some(nearest), .. } => Some(format!("did you mean {nearest}?")),
             Self::NoSuchResource { .. } => Some("`ringbeat resources` lists all resources".to_owned()),

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("Daily", &["mon", "resource", "node", "why", "events", "doctor", "fence"]),
+    ("Daily", &["mon", "top", "resource", "node", "why", "events", "doctor", "fence"]),
     (
         "Setup",
         &["cluster", "stonith", "agent", "constraint", "property", "attribute", "config", "reload", "import"],
@@ -13,12 +13,85 @@ const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Diagnostic",
         &[
-            "status", "top", "quorum", "link", "trace", "peers", "explain", "simulate", "bench", "tune",
+            "status", "quorum", "link", "trace", "peers", "explain", "simulate", "bench", "tune", "probe",
             "report",
         ],
     ),
     ("Specialist", &["key", "keygen", "metrics", "stats", "handover", "cpg", "completions"]),
 ];
+
+/// Examples for the common tasks whose description has none. Each is for the longest command that it begins with.
+const EXAMPLES: [&str; 49] = [
+    "mon -1",
+    "top",
+    "status",
+    "why web",
+    "events --since 1h",
+    "doctor",
+    "link hb0",
+    "explain web",
+    "reload --check",
+    "report",
+    "import /etc/keepalived/keepalived.conf",
+    "bench --html bench.html",
+    "bench --profile lan --profile 200ms --markdown bench.md",
+    "bench crash --html crash.html",
+    "bench crash web --runs 100 --compare keepalived.json",
+    "tune --duration 10m",
+    "probe 192.0.2.100",
+    "probe 192.0.2.100 --tcp 80 --duration 5m -o json",
+    "cluster start --all",
+    "cluster stop --all",
+    "cluster remove-node n3",
+    "cluster add-link --link eno2 --tune",
+    "cluster timeout 100ms",
+    "cluster qualify",
+    "cluster trial cluster.toml",
+    "cluster takeover",
+    "cluster drill web --to n2",
+    "cluster recover",
+    "resource show web",
+    "resource remove web",
+    "resource move web n2 --for 1h",
+    "resource ban web n1",
+    "resource clear web",
+    "resource enable web",
+    "resource disable web",
+    "resource cleanup web",
+    "resource restart web",
+    "node standby n2 --wait",
+    "node unstandby n2",
+    "node maintenance n2",
+    "node unmaintenance n2",
+    "constraint colocation web vip",
+    "constraint order db web",
+    "config check cluster.toml",
+    "config apply cluster.toml --check",
+    "config edit",
+    "config backup web.tar.gz",
+    "config history",
+    "config rollback 3.1.20",
+];
+
+/// Appends the examples to the help of their commands.
+pub(crate) fn with_examples(command: Command) -> Command {
+    EXAMPLES.into_iter().fold(command, |command, example| add_example(command, example, example))
+}
+
+/// `rest` is the part of the example behind the name of `command`.
+fn add_example(command: Command, example: &str, rest: &str) -> Command {
+    let (word, rest): (&str, &str) = rest.split_once(' ').unwrap_or((rest, ""));
+    if command.find_subcommand(word).is_some() {
+        return command.mut_subcommand(word, |below| add_example(below, example, rest));
+    }
+    let line: String = format!("Example: ringbeat {example}");
+    let text: String = match command.get_after_help().map(ToString::to_string) {
+        Some(before) if before.starts_with("Example") => format!("{before}\n{line}"),
+        Some(before) => format!("{before}\n\n{line}"),
+        None => line,
+    };
+    command.after_help(text)
+}
 
 /// Replaces the command's list of subcommands with the groups.
 pub(crate) fn grouped(command: Command) -> Command {
@@ -33,7 +106,7 @@ pub(crate) fn grouped(command: Command) -> Command {
         }
     }
     let _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
-    command.help_template(template)
+    with_examples(command).help_template(template)
 }
 
 #[cfg(test)]
@@ -42,6 +115,19 @@ mod tests {
 
     use super::*;
     use crate::arguments::Arguments;
+
+    #[test]
+    fn each_example_is_a_valid_command_and_is_in_its_help() {
+        for example in EXAMPLES {
+            let words = || ["ringbeat"].into_iter().chain(example.split(' '));
+            Arguments::command()
+                .try_get_matches_from(words())
+                .unwrap_or_else(|error| panic!("{example}: {error}"));
+            let help =
+                grouped(Arguments::command()).try_get_matches_from(words().chain(["--help"])).unwrap_err();
+            assert!(help.to_string().contains(&format!("Example: ringbeat {example}")), "{help}");
+        }
+    }
 
     #[test]
     fn each_command_is_in_one_group() {

@@ -33,6 +33,9 @@ pub(crate) enum NodeVerb {
     /// End maintenance.
     Unmaintenance(MaintenanceCase),
     /// Show or set a node's attributes; NAME= removes one.
+    ///
+    /// `ringbeat attribute` does the same, and also sets attributes that end with the daemon.
+    #[command(hide = true)]
     Attribute {
         /// The node.
         node: String,

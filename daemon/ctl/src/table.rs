@@ -126,7 +126,7 @@ pub(crate) enum Column {
 }
 
 impl Column {
-    const fn header(self) -> &'static str {
+    pub(crate) const fn header(self) -> &'static str {
         match self {
             Self::Left(header) | Self::Right(header) => header,
         }

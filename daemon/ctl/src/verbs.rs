@@ -66,6 +66,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Cluster { verb: ClusterVerb::AddLink(options) } => {
             setup::node_change::add_link::run(output, options)
         }
+        Verb::Cluster { verb: ClusterVerb::Timeout(options) } => {
+            setup::node_change::timeout::run(output, options)
+        }
         Verb::Cluster { verb: ClusterVerb::Qualify(options) } => {
             setup::qualify::run(output, arguments, options)
         }
@@ -84,6 +87,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         }
         Verb::Bench(options) => crate::bench::run(cluster, options),
         Verb::Tune(options) => crate::bench::tune::run(&cluster, options),
+        Verb::Probe(options) => crate::probe::run(output, options),
         Verb::Import(options) => crate::import::run(output, options),
         Verb::Doctor => doctor::run(&arguments.config, &socket, output),
         Verb::Cpg { verb } => {
@@ -136,14 +140,14 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         }
         Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
         Verb::Property { .. } | Verb::Stonith { .. } | Verb::Agent { .. } => Ok(()),
-        Verb::Import(_) | Verb::Reload { .. } | Verb::Trace(_) => Ok(()),
+        Verb::Import(_) | Verb::Reload { .. } | Verb::Trace(_) | Verb::Probe(_) => Ok(()),
         Verb::Metrics => {
             let mut client = cluster.client()?;
             output.raw(
                 metrics::encode(client.snapshot()?.into(), SnapshotDetails::fetch(&mut client)?).as_bytes(),
             )
         }
-        Verb::Link { id } => links(arguments, output, *id),
+        Verb::Link { link } => links(arguments, output, link.as_ref()),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),
         Verb::Events(options) => crate::history::events::run(cluster, options),
         Verb::Why(options) => crate::history::why::run(cluster, options),
@@ -199,14 +203,11 @@ pub(crate) fn hostname() -> Option<String> {
     rustix::system::uname().nodename().to_str().ok().map(str::to_owned)
 }
 
-fn links(arguments: &Arguments, output: Output, id: Option<u8>) -> Result<(), Failure> {
+fn links(arguments: &Arguments, output: Output, name: Option<&String>) -> Result<(), Failure> {
     let mut links = connect(arguments)?.detailed_links()?;
-    if let Some(id) = id {
-        let known = links.iter().map(|link| link.id).collect::<Vec<_>>();
-        links.retain(|link| link.id == id);
-        if links.is_empty() {
-            return Err(Failure::NoSuchLink { id, known });
-        }
+    if let Some(name) = name {
+        let chosen: Vec<u8> = crate::link_name::resolve_all(std::slice::from_ref(name), &links)?;
+        links.retain(|link| chosen.contains(&link.id));
     }
     output.value(links.as_slice(), render::links)
 }

@@ -3,36 +3,38 @@
 //! In each run the peer drops the test probes from a chosen time on. These times are spread evenly over the
 //! heartbeat interval. Test probes yield to the real heartbeats.
 
-use std::fmt::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ringbeat_config::Profile;
+use ringbeat_config::Timing;
 use ringbeat_control::{DatapathHook, Mode, TestSample, TestTarget, TestTargetReport};
 use serde::Serialize;
 
-use super::latency::{Bucket, Latency, histogram, histogram_text};
+use super::latency::{Bucket, Latency, histogram};
+use super::report::{HostWatch, Series};
 use super::session::{self, Skipped, TestPlan};
-use super::{BenchOptions, html, progress_bar, to_ms};
+use super::simulated::SimulatedReport;
+use super::{BenchOptions, LiveFigures, time_limit, to_ms};
 use crate::cluster::Cluster;
 use crate::desired::change::now;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::table::Column::{Left, Right};
-use crate::table::{Cell, Screen, Table, one_line};
+use crate::operation::catch_interrupts;
 
 /// A peer that completes no run for this long, plus [`STUCK_DEADLINES`], is given up.
 const STUCK: Duration = Duration::from_secs(5);
 const STUCK_DEADLINES: u32 = 5;
+const USUAL_RUNS: u32 = 300;
 const TEXT_BUCKETS: u64 = 14;
 
-/// The result, as `-o json` prints it.
+/// The runs of one timing.
 #[derive(Debug, Serialize)]
 pub(super) struct DetectionReport {
     pub(super) cluster: String,
     pub(super) node: String,
     /// When the benchmark ended, in UTC.
     pub(super) time: String,
-    /// Runs that were asked for, for each peer.
+    /// The most runs that were asked for, for each peer.
     pub(super) runs: u32,
     /// All runs of all peers.
     #[serde(flatten)]
@@ -95,40 +97,119 @@ impl Detection {
 
 pub(super) fn run(cluster: &Cluster<'_>, options: &BenchOptions) -> Result<Exit, Failure> {
     let mut plan = TestPlan::new(cluster, &options.selection)?;
-    options.html.as_deref().map(html::check_writable).transpose()?;
-    let profile = Profile::ALL.into_iter().find(|it| Some(it.name()) == options.profile.as_deref());
-    let (runs, mut peers) = (options.runs, Vec::new());
-    let bar = progress_bar(u64::from(runs) * plan.peers.len() as u64, "runs");
-    for batch in plan.batches(&[profile], |_, _| true) {
-        let (before, mut last) = (bar.position(), (0, Instant::now()));
-        let results = session::run(cluster, &batch, runs, |results| {
-            let done =
-                |it: &TestTargetReport| if it.skipped.is_some() { runs as usize } else { completed(it) };
-            let done: usize = results.iter().map(done).sum();
-            bar.set_position(before + done as u64);
+    let earlier: Vec<Series> = options.report.prepare()?;
+    let timings: Vec<Option<Timing>> = if options.profiles.is_empty() {
+        vec![None]
+    } else {
+        options.profiles.iter().copied().map(Some).collect()
+    };
+    let sessions: Vec<Vec<Vec<TestTarget>>> =
+        timings.iter().map(|timing| plan.batches(&[*timing], |_, _| true)).collect();
+    let count: usize = sessions.iter().map(Vec::len).sum::<usize>().max(1);
+    let (hosts, is_interrupted) = (HostWatch::begin(cluster), catch_interrupts()?);
+    let mut progress = Progress {
+        runs: options.runs.unwrap_or(USUAL_RUNS),
+        each: time_limit(options.runs, options.duration).map(|limit| limit / count as u32),
+        sessions: (0, count),
+        live: LiveFigures::new(),
+        is_interrupted: &is_interrupted,
+    };
+    let mut measured: Vec<DetectionReport> = Vec::new();
+    for batches in sessions {
+        let mut peers: Vec<PeerResult> = Vec::new();
+        for batch in batches {
+            peers.extend(progress.measure(cluster, &mut plan, &batch)?);
+        }
+        if !peers.is_empty() {
+            measured.push(DetectionReport::new(
+                (plan.cluster.clone(), plan.node.clone()),
+                progress.runs,
+                peers,
+                Vec::new(),
+            ));
+        }
+    }
+    drop(progress);
+    if measured.is_empty() {
+        return Err(plan.nothing_tested());
+    }
+    let drift_percent: Option<u8> = crate::node_config::load(cluster.config)
+        .ok()
+        .and_then(|config| config.cluster().clock_drift_percent());
+    let configured_ms: f64 =
+        plan.links.iter().map(|link| link.deadline_us).max().unwrap_or(0) as f64 / 1000.0;
+    measured[0].skipped = plan.skipped;
+    let mut report = SimulatedReport::new(measured, configured_ms, drift_percent);
+    (report.summary.hosts, report.summary.interrupted) =
+        (hosts.end(cluster), is_interrupted.load(Ordering::Relaxed));
+    options.report.publish(cluster.output, &report, &report.document(earlier))?;
+    Ok(if report.first.skipped.is_empty() { Exit::Fine } else { Exit::NotAsWanted })
+}
+
+/// What ends a session, and how far the benchmark is.
+struct Progress<'a> {
+    runs: u32,
+    /// The time limit of one session.
+    each: Option<Duration>,
+    /// Those that are done, and all.
+    sessions: (usize, usize),
+    live: LiveFigures,
+    is_interrupted: &'a AtomicBool,
+}
+
+impl Progress<'_> {
+    /// Runs one session. Faults are spread evenly for any number of runs, so it may end at any time.
+    fn measure(
+        &mut self,
+        cluster: &Cluster<'_>,
+        plan: &mut TestPlan,
+        batch: &[TestTarget],
+    ) -> Result<Vec<PeerResult>, Failure> {
+        let is_interrupted = || self.is_interrupted.load(Ordering::Relaxed);
+        if is_interrupted() {
+            plan.skip_interrupted(batch);
+            return Ok(Vec::new());
+        }
+        let (began, runs) = (Instant::now(), self.runs as usize);
+        let (mut last, mut is_stuck): ((usize, Instant), bool) = ((0, began), false);
+        let results = session::run(cluster, batch, self.runs, |results| {
+            let tested = || results.iter().filter(|target| target.skipped.is_none());
+            let (done, least) =
+                (results.iter().map(completed).sum(), tested().map(completed).min().unwrap_or(runs));
             if done != last.0 {
                 last = (done, Instant::now());
             }
-            done == runs as usize * results.len() || last.1.elapsed() > stuck_after(results)
+            let time_share: f64 =
+                self.each.map_or(0.0, |each| began.elapsed().as_secs_f64() / each.as_secs_f64());
+            let share: f64 = time_share.max(least as f64 / runs as f64).min(1.0);
+            let latency =
+                Latency::of(results.iter().flat_map(last_link_samples).map(|sample| sample.event_ns));
+            let figures: String = format!("{done} simulated failures: {}", latency.short_text());
+            self.live.show((self.sessions.0 as f64 + share) / self.sessions.1 as f64, figures);
+            is_stuck = last.1.elapsed() > stuck_after(results);
+            share >= 1.0 && least != 0 || is_stuck || is_interrupted()
         })?;
+        self.sessions.0 += 1;
+        let mut peers: Vec<PeerResult> = Vec::new();
         for (target, result) in batch.iter().zip(results) {
-            if completed(&result) < runs as usize {
-                let reason =
-                    result.skipped.clone().unwrap_or_else(|| "it does not answer test probes in time".into());
-                plan.skipped.push(Skipped { peer: target.peer.clone(), link: None, reason });
+            let reason: Option<&str> = match completed(&result) {
+                done if done >= runs => None,
+                _ if result.skipped.is_some() => result.skipped.as_deref(),
+                _ if is_stuck => Some("it does not answer test probes in time"),
+                0 => Some("interrupted before its first run"),
+                _ => None,
+            };
+            plan.skipped.extend(reason.map(|reason| Skipped {
+                peer: target.peer.clone(),
+                link: None,
+                reason: reason.to_owned(),
+            }));
+            if completed(&result) != 0 {
+                peers.push(peer_result(plan, target, result));
             }
-            peers.extend((completed(&result) != 0).then(|| peer_result(&plan, target, result)));
         }
+        Ok(peers)
     }
-    drop(bar);
-    if peers.is_empty() {
-        return Err(plan.nothing_tested());
-    }
-    let report = DetectionReport::new((plan.cluster, plan.node), runs, peers, plan.skipped);
-    // The file is written even if the reader of the standard output has gone.
-    let printed = cluster.output.value(&report, text);
-    options.html.as_deref().map(|path| html::write(path, &report)).transpose()?;
-    printed.map(|()| if report.skipped.is_empty() { Exit::Fine } else { Exit::NotAsWanted })
 }
 
 impl DetectionReport {
@@ -176,11 +257,16 @@ fn stuck_after(results: &[TestTargetReport]) -> Duration {
     STUCK + STUCK_DEADLINES * Duration::from_micros(deadline_us.unwrap_or(0))
 }
 
-fn peer_result(plan: &TestPlan, target: &TestTarget, result: TestTargetReport) -> PeerResult {
-    let last_link = |run| {
-        result.links.iter().filter_map(|it| it.samples.get(run)).max_by_key(|it: &&TestSample| it.event_ns)
+/// Of each run, the sample of the link that timed out last.
+fn last_link_samples(result: &TestTargetReport) -> impl Iterator<Item = TestSample> {
+    let last_link = |run: usize| {
+        result.links.iter().filter_map(|link| link.samples.get(run)).max_by_key(|sample| sample.event_ns)
     };
-    let samples: Vec<TestSample> = (0..completed(&result)).filter_map(last_link).copied().collect();
+    (0..completed(result)).filter_map(last_link).copied()
+}
+
+fn peer_result(plan: &TestPlan, target: &TestTarget, result: TestTargetReport) -> PeerResult {
+    let samples: Vec<TestSample> = last_link_samples(&result).collect();
     let links = plan.links.iter().filter(|link| target.links.contains(&link.id));
     let links = links.zip(result.links).map(|(link, tested)| LinkResult {
         link: link.id,
@@ -197,37 +283,4 @@ fn peer_result(plan: &TestPlan, target: &TestTarget, result: TestTargetReport) -
         all_links: Detection::new(samples, result.false_alarms),
         links: links.collect(),
     }
-}
-
-fn text(report: &DetectionReport, screen: Screen) -> String {
-    let head =
-        [Left("PEER"), Left("LINK"), Left("MODE"), Right("TIMEOUT"), Right("RUNS"), Right("KERNEL p50")];
-    let tail = [Right("p99"), Right("max"), Right("EVENT p50"), Right("p99"), Right("max")];
-    let mut table = Table::new(head.into_iter().chain(tail)).spare(&["MODE", "RUNS", "TIMEOUT"]);
-    let mut push = |names: [Cell; 4], it: &Detection| {
-        let figures = [it.verdict_ms, it.event_ms].into_iter().flat_map(|it| [it.p50, it.p99, it.max]);
-        let figures = figures.map(|ms| Cell::decimal(ms, 2));
-        table.push(names.into_iter().chain([it.completed.to_string().into()]).chain(figures));
-    };
-    for peer in &report.peers {
-        for link in &peer.links {
-            let (name, timeout) = (format!("{} {}", link.link, link.interface), link.timeout_ms.to_string());
-            push([&peer.peer, &name, link.hook.name(), &timeout].map(Cell::from), &link.detection);
-        }
-        if peer.links.len() > 1 {
-            push([&peer.peer, "all", "-", "-"].map(Cell::from), &peer.all_links);
-        }
-    }
-    let Latency { p50, p99, max, .. } = report.total.event_ms;
-    let mut text = format!(
-        "Time from a peer's failure to the kernel's verdict and the daemon's event\non {}, in ms\n\n{}\n\
-         Peer reported as lost: p50 {p50:.2} ms, p99 {p99:.2} ms, max {max:.2} ms\n{}",
-        one_line(&report.node),
-        table.render(screen),
-        histogram_text(&report.histogram)
-    );
-    for (index, note) in report.notes().iter().enumerate() {
-        let _ = writeln!(text, "{}{note}", if index == 0 { "\n" } else { "" });
-    }
-    text
 }

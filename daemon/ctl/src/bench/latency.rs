@@ -11,11 +11,11 @@ const BAR_COLUMNS: usize = 40;
 
 /// Quantiles by nearest rank, in ms; zeros without samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub(super) struct Latency {
-    pub(super) min: f64,
-    pub(super) p50: f64,
-    pub(super) p99: f64,
-    pub(super) max: f64,
+pub(crate) struct Latency {
+    pub(crate) min: f64,
+    pub(crate) p50: f64,
+    pub(crate) p99: f64,
+    pub(crate) max: f64,
 }
 
 impl Latency {
@@ -23,6 +23,15 @@ impl Latency {
         let sorted = sorted(samples_ns);
         let at = |permille| to_ms(rank(&sorted, permille));
         Self { min: at(0), p50: at(500), p99: at(990), max: at(1000) }
+    }
+
+    pub(crate) fn of_ms(samples_ms: impl IntoIterator<Item = f64>) -> Self {
+        Self::of(samples_ms.into_iter().map(|ms| (ms * 1e6).round() as u64))
+    }
+
+    /// As in `min 15.1, median 17.6, max 20.2 ms`.
+    pub(super) fn short_text(self) -> String {
+        format!("min {:.1}, median {:.1}, max {:.1} ms", self.min, self.p50, self.max)
     }
 }
 

@@ -1,28 +1,39 @@
-//! `ringbeat bench`, `ringbeat bench failover` and `ringbeat tune`: measurements on a live cluster.
+//! `ringbeat bench` and `ringbeat tune`: measurements on a live cluster.
 //!
-//! `bench` and `tune` run a test session in the daemon, which decides nothing. Only `bench failover` changes the cluster.
+//! `bench` and `tune` run a test session in the daemon, which decides nothing. Only `bench crash` and `bench failover` change the
+//! cluster.
 
+pub(crate) mod client_probe;
+mod crash;
 mod detect;
 mod failover;
-mod html;
-mod latency;
+pub(crate) mod latency;
 mod moves;
+mod peer_plots;
+mod report;
 mod session;
+mod simulated;
 mod supervisor;
 pub(crate) mod tune;
 
-use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use ringbeat_config::Profile;
+use ringbeat_admin::span::Span;
+use ringbeat_config::Timing;
 
+use self::crash::CrashOptions;
 use self::failover::FailoverOptions;
+use self::report::ReportOptions;
 use self::session::Selection;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::setup::node_change::timeout::parse_timing;
+
+/// A benchmark without `--runs` or `--duration` takes this long.
+const USUAL_DURATION: Duration = Duration::from_secs(60);
 
 /// The arguments of `ringbeat bench`.
 #[derive(Debug, Args)]
@@ -32,20 +43,32 @@ pub(crate) struct BenchOptions {
     verb: Option<BenchVerb>,
     #[command(flatten)]
     selection: Selection,
-    /// Simulated failures of each peer
-    #[arg(long, value_name = "N", default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    runs: u32,
-    /// Measure this profile instead of the configured one
-    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(Profile::ALL.map(Profile::name)))]
-    profile: Option<String>,
-    /// Also write a report with plots to this file
-    #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
+    /// Simulated failures of each peer [default: 300, or fewer after --duration]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    runs: Option<u32>,
+    /// Stop after this time [default: 60s without --runs]
+    #[arg(long, value_name = "TIME")]
+    duration: Option<Span>,
+    /// Measure this profile or timeout, such as lan or 200ms, instead of the configured one; may be repeated
+    #[arg(long = "profile", value_name = "NAME", value_parser = parse_timing)]
+    profiles: Vec<Timing>,
+    #[command(flatten)]
+    report: ReportOptions,
 }
 
 #[derive(Debug, Subcommand)]
 enum BenchVerb {
+    /// Cause real failures, and measure each stage (interrupts the service)
+    ///
+    /// The kernel of a floating IP's node falls silent, as in a crash, and another node takes the address over. A third node pings it
+    /// meanwhile. Then the address is moved back, and the next failure begins. Nothing is fenced, and no resource with a grace period
+    /// is restarted. The cluster ends each silence and restores the placement even if the command is killed. Exits with 5 if a run
+    /// has failed.
+    Crash(CrashOptions),
     /// Move a resource away and back, and time it (interrupts the service)
+    ///
+    /// Prefer `ringbeat cluster drill`, which also measures at a client, and `ringbeat bench crash`.
+    #[command(hide = true)]
     Failover(FailoverOptions),
 }
 
@@ -53,15 +76,39 @@ enum BenchVerb {
 pub(crate) fn run(cluster: Cluster<'_>, options: &BenchOptions) -> Result<Exit, Failure> {
     match &options.verb {
         None => detect::run(&cluster, options),
+        Some(BenchVerb::Crash(options)) => crash::run(cluster, options),
         Some(BenchVerb::Failover(options)) => failover::run(cluster, options),
     }
 }
 
+/// The time after which a benchmark stops. A number of runs alone has no limit.
+fn time_limit(runs: Option<u32>, duration: Option<Span>) -> Option<Duration> {
+    duration.map(|duration| duration.0).or(runs.is_none().then_some(USUAL_DURATION))
+}
+
 /// A progress bar on the standard error, which indicatif hides unless that is a terminal.
 fn progress_bar(length: u64, unit: &str) -> ProgressBar {
-    let template = format!("{{wide_bar}} {{pos}}/{{len}} {unit}, {{eta}} left");
-    let style = ProgressStyle::with_template(&template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    ProgressBar::new(length).with_style(style).with_finish(ProgressFinish::AndClear)
+    styled_bar(length, &format!("{{wide_bar}} {{pos}}/{{len}} {unit}, {{eta}} left"))
+}
+
+fn styled_bar(length: u64, template: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    ProgressBar::new(length).with_style(style.progress_chars("=> ")).with_finish(ProgressFinish::AndClear)
+}
+
+/// The same with the figures so far.
+struct LiveFigures(ProgressBar);
+
+impl LiveFigures {
+    fn new() -> Self {
+        Self(styled_bar(1000, "[{bar:10}] {wide_msg}"))
+    }
+
+    /// `share` is the part that is done, from 0 to 1.
+    fn show(&self, share: f64, figures: String) {
+        self.0.set_position((share * 1000.0) as u64);
+        self.0.set_message(figures);
+    }
 }
 
 pub(crate) fn refusal(what: impl Into<String>, help: impl Into<String>) -> Failure {

@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
-use ringbeat_config::Profile;
+use ringbeat_config::Timing;
 use ringbeat_control::{
     Client, ClientError, DetailedLinkReport, EdgeState, LinkReport, TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS,
     TestReport, TestStep, TestTarget, TestTargetReport, code,
@@ -14,8 +14,8 @@ use serde::Serialize;
 use super::refusal;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::poll;
 use crate::table::one_line;
+use crate::{link_name, poll};
 
 const POLL: Duration = Duration::from_millis(100);
 /// Peers are tested in turn where all at once would take more test probes per second than this.
@@ -29,9 +29,9 @@ pub(super) struct Selection {
     /// Test only this peer; may be repeated
     #[arg(long = "peer", value_name = "NODE")]
     peers: Vec<String>,
-    /// Test only this link; may be repeated
-    #[arg(long = "link", value_name = "ID")]
-    links: Vec<u8>,
+    /// Test only this link, by id or interface; may be repeated
+    #[arg(long = "link", value_name = "LINK", value_parser = crate::link_name::parse)]
+    links: Vec<String>,
 }
 
 /// A peer, or one link of it, that was not tested to the end.
@@ -64,10 +64,7 @@ impl TestPlan {
     pub(super) fn new(cluster: &Cluster<'_>, selection: &Selection) -> Result<Self, Failure> {
         let mut client = cluster.client()?;
         let (status, mut links) = (client.status()?, client.detailed_links()?);
-        let known: Vec<u8> = links.iter().map(|link| link.id).collect();
-        if let Some(&id) = selection.links.iter().find(|id| !known.contains(id)) {
-            return Err(Failure::NoSuchLink { id, known });
-        }
+        let chosen: Vec<u8> = link_name::resolve_all(&selection.links, &links)?;
         let mut names: Vec<String> = links
             .iter()
             .flat_map(|link| &link.peers)
@@ -82,7 +79,7 @@ impl TestPlan {
         if let Some(name) = selection.peers.iter().find(|name| !names.contains(name)) {
             return Err(Failure::NoSuchNode { name: one_line(name), known: names });
         }
-        links.retain(|link| selection.links.is_empty() || selection.links.contains(&link.id));
+        links.retain(|link| chosen.is_empty() || chosen.contains(&link.id));
         names.retain(|name| selection.peers.is_empty() || selection.peers.contains(name));
         let (mut peers, mut skipped) = (Vec::new(), Vec::new());
         for peer in names {
@@ -109,8 +106,8 @@ impl TestPlan {
     /// configured timing.
     pub(super) fn batches(
         &self,
-        profiles: &[Option<Profile>],
-        is_wanted: impl Fn(&LinkReport, Profile) -> bool,
+        profiles: &[Option<Timing>],
+        is_wanted: impl Fn(&LinkReport, Timing) -> bool,
     ) -> Vec<Vec<TestTarget>> {
         let mut batches: Vec<Vec<TestTarget>> = Vec::new();
         let (mut cells, mut rate) = (0, 0);
@@ -120,12 +117,12 @@ impl TestPlan {
                 let mut links = Vec::new();
                 for link in self.links.iter().filter(|link| ids.contains(&link.id)) {
                     if profile.is_none_or(|profile| is_wanted(link, profile)) {
-                        let interval_us = profile.map_or(link.interval_us, |it| it.interval_us().into());
+                        let interval_us = profile.map_or(link.interval_us, |it| it.interval_us.into());
                         more = (more.0 + 1, more.1 + 1_000_000 / interval_us.max(1));
                         links.push(link.id);
                     }
                 }
-                let profile = profile.map(|it| it.name().to_owned());
+                let profile = profile.map(|timing| timing.to_string());
                 targets.extend((!links.is_empty()).then(|| TestTarget {
                     peer: peer.clone(),
                     links,
@@ -136,12 +133,27 @@ impl TestPlan {
             match batches.last_mut() {
                 Some(batch) if cells <= TEST_LINKS_MAX && rate <= PROBES_PER_SECOND => batch.extend(targets),
                 _ => {
-                    batches.push(targets);
+                    let per_session: usize = (TEST_LINKS_MAX / ids.len()).max(1);
+                    batches.extend(targets.chunks(per_session).map(<[TestTarget]>::to_vec));
                     (cells, rate) = more;
                 }
             }
         }
         batches
+    }
+
+    /// Notes the peers of a session that Ctrl-C has kept from beginning.
+    pub(super) fn skip_interrupted(&mut self, batch: &[TestTarget]) {
+        for target in batch {
+            let skipped = Skipped {
+                peer: target.peer.clone(),
+                link: None,
+                reason: "interrupted before its turn".to_owned(),
+            };
+            if !self.skipped.contains(&skipped) {
+                self.skipped.push(skipped);
+            }
+        }
     }
 
     /// The error of a test without any result.

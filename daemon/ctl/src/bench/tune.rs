@@ -1,19 +1,21 @@
-//! `ringbeat tune`: runs every profile beside the real heartbeats, counts its false alarms, and recommends one.
+//! `ringbeat tune`: runs the usual timeouts beside the real heartbeats, counts its false alarms, and recommends one.
 
 use std::fmt::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use ringbeat_admin::span::Span;
-use ringbeat_config::Profile;
-use ringbeat_control::{TestTarget, TestTargetReport};
+use ringbeat_config::{Profile, Timing};
+use ringbeat_control::{ClientError, TestTarget, TestTargetReport, code};
 use serde::Serialize;
 
 use super::session::{self, Selection, Skipped, TestPlan};
-use super::{progress_bar, refusal, to_ms};
+use super::{LiveFigures, refusal, to_ms};
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::operation::catch_interrupts;
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, Tone, one_line};
 
@@ -21,7 +23,7 @@ use crate::table::{Cell, Screen, Table, Tone, one_line};
 pub(crate) const SILENCE_SHARE_MAX: f64 = 0.75;
 /// The part of its probes that must have been sent on time; with fewer, false alarms go unseen.
 const SENT_SHARE_MIN: f64 = 0.9;
-/// The least time for each peer: ten probes of the slowest profile.
+/// The least time for each peer: two probes of the slowest timing.
 const WATCH_MIN: Duration = Duration::from_secs(1);
 
 const NOT_TESTED: &str = "not tested";
@@ -34,7 +36,7 @@ pub(crate) struct TuneOptions {
     /// How long to watch, as in 30s, 10m or 12h
     #[arg(long, value_name = "TIME", default_value = "60s")]
     duration: Span,
-    /// Test every profile, not only up to the next faster one (5,210 probes/s per peer and link)
+    /// Also test 1 ms and 5 ms on a slower link (5,400 probes/s per peer and link)
     #[arg(long)]
     all_profiles: bool,
     #[command(flatten)]
@@ -51,8 +53,14 @@ struct TuneReport {
     stall_max_ms: f64,
     /// The fastest profile that fits all links; none if none does.
     recommended: Option<Profile>,
+    /// The same among all timeouts.
+    recommended_timeout_ms: Option<f64>,
     /// All links together, the fastest profile first.
     profiles: Vec<ProfileResult>,
+    /// The same with the timeouts between the profiles.
+    timeouts: Vec<ProfileResult>,
+    /// Ctrl-C has ended it early.
+    interrupted: bool,
     links: Vec<LinkAdvice>,
     skipped: Vec<Skipped>,
 }
@@ -62,14 +70,23 @@ struct LinkAdvice {
     link: u8,
     interface: String,
     configured: String,
+    configured_timeout_ms: f64,
     recommended: Option<Profile>,
+    recommended_timeout_ms: Option<f64>,
     profiles: Vec<ProfileResult>,
+    timeouts: Vec<ProfileResult>,
 }
 
-/// How one profile did.
+/// One timing with one peer, and for how long it ran.
+type Watched = (TestTarget, TestTargetReport, Duration);
+
+/// How one timing did.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 struct ProfileResult {
-    profile: Profile,
+    #[serde(skip)]
+    timing: Timing,
+    /// None between the profiles.
+    profile: Option<Profile>,
     timeout_ms: f64,
     /// Timeouts of a peer on one link.
     link_alarms: u64,
@@ -87,70 +104,132 @@ struct ProfileResult {
 
 pub(crate) fn run(cluster: &Cluster<'_>, options: &TuneOptions) -> Result<Exit, Failure> {
     let mut plan = TestPlan::new(cluster, &options.selection)?;
-    let batches = plan.batches(&Profile::ALL.map(Some), |link, profile| {
-        options.all_profiles || is_near(link.interval_us, profile)
-    });
+    let is_interrupted = catch_interrupts()?;
+    let mut timings: Vec<Timing> = Timing::steps().collect();
+    let mut watched: Vec<Watched> = match watch(cluster, options, &mut plan, &timings, &is_interrupted) {
+        // A daemon before 0.5.0 knows only the profiles.
+        Err(Failure::Client(ClientError::Refused(reply))) if reply.code == code::BAD_REQUEST => {
+            timings.retain(|timing| timing.profile().is_some());
+            watch(cluster, options, &mut plan, &timings, &is_interrupted)?
+        }
+        watched => watched?,
+    };
+    plan.skipped.dedup();
+    watched.retain(|(target, ..)| !plan.skipped.iter().any(|it| it.peer == target.peer && it.link.is_none()));
+    if watched.is_empty() {
+        return Err(plan.nothing_tested());
+    }
+    let report = TuneReport::new(plan, &timings, &watched, is_interrupted.load(Ordering::Relaxed));
+    cluster.output.value(&report, text)?;
+    Ok(if report.skipped.is_empty() && report.recommended.is_some() { Exit::Fine } else { Exit::NotAsWanted })
+}
+
+fn watch(
+    cluster: &Cluster<'_>,
+    options: &TuneOptions,
+    plan: &mut TestPlan,
+    timings: &[Timing],
+    is_interrupted: &AtomicBool,
+) -> Result<Vec<Watched>, Failure> {
+    let wanted: Vec<Option<Timing>> = timings.iter().copied().map(Some).collect();
+    let batches =
+        plan.batches(&wanted, |link, timing| options.all_profiles || is_near(link.interval_us, timing));
     let turns = batches.len().max(1) as u32;
     let each = options.duration.0 / turns;
     if each < WATCH_MIN {
         let help = format!("give --duration {}s or more", WATCH_MIN.as_secs() * u64::from(turns));
         return Err(refusal("the duration is too short to watch each peer for a second", help));
     }
-    let (bar, begin) = (progress_bar(options.duration.0.as_secs(), "s"), Instant::now());
-    let mut watched = Vec::new();
+    let (live, begin) = (LiveFigures::new(), Instant::now());
+    let mut watched: Vec<Watched> = Vec::new();
     for batch in batches {
-        let mut since = None;
-        let results = session::run(cluster, &batch, 0, |_| {
-            bar.set_position(begin.elapsed().as_secs());
-            since.get_or_insert_with(Instant::now).elapsed() >= each
+        if is_interrupted.load(Ordering::Relaxed) {
+            plan.skip_interrupted(&batch);
+            continue;
+        }
+        let (mut since, mut length): (Option<Instant>, Duration) = (None, Duration::ZERO);
+        let results = session::run(cluster, &batch, 0, |results| {
+            length = since.get_or_insert_with(Instant::now).elapsed().min(each);
+            let so_far = watched.iter().map(|(_, result, _)| result).chain(results);
+            live.show(begin.elapsed().as_secs_f64() / options.duration.0.as_secs_f64(), figures(so_far));
+            length >= each || is_interrupted.load(Ordering::Relaxed) && length >= WATCH_MIN
         })?;
         for (target, result) in batch.into_iter().zip(results) {
             match result.skipped.clone().filter(|_| !result.is_backed_off) {
                 Some(reason) => plan.skipped.push(Skipped { peer: target.peer, link: None, reason }),
-                None => watched.push((target, result)),
+                None => watched.push((target, result, length)),
             }
         }
     }
-    drop(bar);
-    plan.skipped.dedup();
-    watched.retain(|(target, _)| !plan.skipped.iter().any(|it| it.peer == target.peer && it.link.is_none()));
-    if watched.is_empty() {
-        return Err(plan.nothing_tested());
-    }
-    let report = TuneReport::new(plan, &watched, each);
-    cluster.output.value(&report, text)?;
-    Ok(if report.skipped.is_empty() && report.recommended.is_some() { Exit::Fine } else { Exit::NotAsWanted })
+    Ok(watched)
 }
 
-/// Whether a profile is at most one step faster than a link's interval. A slow link may have no room for more probes.
-fn is_near(interval_us: u64, profile: Profile) -> bool {
-    let is_between =
-        |it: &Profile| profile.interval_us() < it.interval_us() && u64::from(it.interval_us()) < interval_us;
-    !Profile::ALL.iter().any(is_between)
+/// The live line.
+fn figures<'a>(results: impl Iterator<Item = &'a TestTargetReport> + Clone) -> String {
+    let links = results.flat_map(|result| &result.links);
+    let stall_ms: f64 = to_ms(links.clone().map(|link| link.stall_max_ns).max().unwrap_or(0));
+    let alarms: String = match links.filter(|link| link.false_alarms != 0).map(|link| link.deadline_us).max()
+    {
+        Some(timeout_us) => format!("false alarms up to a timeout of {} ms", to_ms(timeout_us * 1000)),
+        None => "no false alarm".to_owned(),
+    };
+    format!("{alarms}, longest stall {stall_ms:.1} ms")
+}
+
+/// Whether a timing is `lan` or slower, or at most one profile faster than a link's interval. A slow link may have no room for
+/// more probes.
+fn is_near(interval_us: u64, timing: Timing) -> bool {
+    let is_between = |profile: &Profile| {
+        timing.interval_us < profile.interval_us() && u64::from(profile.interval_us()) < interval_us
+    };
+    timing.interval_us >= Profile::Lan.interval_us() || !Profile::ALL.iter().any(is_between)
+}
+
+fn only_profiles(results: &[ProfileResult]) -> Vec<ProfileResult> {
+    results.iter().filter(|result| result.profile.is_some()).copied().collect()
 }
 
 impl TuneReport {
-    fn new(plan: TestPlan, watched: &[(TestTarget, TestTargetReport)], each: Duration) -> Self {
-        let results =
-            |link| Profile::ALL.map(|profile| ProfileResult::new(profile, link, watched, each)).to_vec();
-        let is_watched = |id| watched.iter().any(|(target, _)| target.links.contains(&id));
+    fn new(plan: TestPlan, timings: &[Timing], watched: &[Watched], interrupted: bool) -> Self {
+        let results = |link: Option<u8>| -> Vec<ProfileResult> {
+            timings.iter().map(|timing| ProfileResult::new(*timing, link, watched)).collect()
+        };
+        let is_watched = |id| watched.iter().any(|(target, ..)| target.links.contains(&id));
         let links = plan.links.into_iter().filter(|link| is_watched(link.id)).map(|link| {
-            let profiles = results(Some(link.id));
-            let (interface, configured) = (link.interface.clone(), link.profile.clone());
-            LinkAdvice { link: link.id, interface, configured, recommended: recommend(&profiles), profiles }
+            let timeouts: Vec<ProfileResult> = results(Some(link.id));
+            let profiles: Vec<ProfileResult> = only_profiles(&timeouts);
+            LinkAdvice {
+                link: link.id,
+                interface: link.interface.clone(),
+                configured: link.profile.clone(),
+                configured_timeout_ms: to_ms(link.deadline_us * 1000),
+                recommended: recommend(&profiles).and_then(Timing::profile),
+                recommended_timeout_ms: recommend(&timeouts).map(Timing::timeout_ms),
+                profiles,
+                timeouts,
+            }
         });
-        let stalls = watched.iter().flat_map(|(_, result)| &result.links).map(|link| link.stall_max_ns);
-        let (links, mut profiles) = (links.collect::<Vec<_>>(), results(None));
-        for (index, all) in profiles.iter_mut().enumerate() {
-            let is_partial = links.iter().any(|link| link.profiles[index].probes_due == 0);
+        let stalls = watched.iter().flat_map(|(_, result, _)| &result.links).map(|link| link.stall_max_ns);
+        let (links, mut timeouts) = (links.collect::<Vec<_>>(), results(None));
+        for (index, all) in timeouts.iter_mut().enumerate() {
+            let is_partial = links.iter().any(|link| link.timeouts[index].probes_due == 0);
             all.objection = all.objection.or(is_partial.then_some(NOT_TESTED));
         }
+        let profiles: Vec<ProfileResult> = only_profiles(&timeouts);
         Self {
             node: plan.node,
-            seconds_per_peer: each.as_secs_f64(),
+            seconds_per_peer: watched
+                .iter()
+                .map(|(.., length)| *length)
+                .min()
+                .unwrap_or_default()
+                .as_secs_f64(),
             stall_max_ms: to_ms(stalls.max().unwrap_or(0)),
-            recommended: recommend(&profiles),
+            recommended: recommend(&profiles).and_then(Timing::profile),
+            recommended_timeout_ms: recommend(&timeouts).map(Timing::timeout_ms),
             profiles,
+            timeouts,
+            interrupted,
             links,
             skipped: plan.skipped,
         }
@@ -159,15 +238,9 @@ impl TuneReport {
 
 impl ProfileResult {
     /// Sums up one link, or all of them.
-    fn new(
-        profile: Profile,
-        only: Option<u8>,
-        watched: &[(TestTarget, TestTargetReport)],
-        each: Duration,
-    ) -> Self {
-        let mut sum = Self::empty(profile);
-        for (target, result) in watched.iter().filter(|(it, _)| it.profile.as_deref() == Some(profile.name()))
-        {
+    fn new(timing: Timing, only: Option<u8>, watched: &[Watched]) -> Self {
+        let (mut sum, name) = (Self::empty(timing), Some(timing.to_string()));
+        for (target, result, each) in watched.iter().filter(|(target, ..)| target.profile == name) {
             let links =
                 target.links.iter().zip(&result.links).filter(|(id, _)| only.is_none_or(|only| only == **id));
             let mut stalls = None;
@@ -189,10 +262,11 @@ impl ProfileResult {
         Self { objection: sum.objection.or_else(|| sum.judge()), ..sum }
     }
 
-    fn empty(profile: Profile) -> Self {
+    fn empty(timing: Timing) -> Self {
         Self {
-            profile,
-            timeout_ms: f64::from(profile.interval_us() * profile.count()) / 1000.0,
+            timing,
+            profile: timing.profile(),
+            timeout_ms: timing.timeout_ms(),
             link_alarms: 0,
             node_alarms: 0,
             stalls: 0,
@@ -219,26 +293,28 @@ impl ProfileResult {
     }
 }
 
-/// The fastest profile that fits, and after which all slower ones do: a fast one may have been lucky.
-fn recommend(profiles: &[ProfileResult]) -> Option<Profile> {
-    profiles.iter().rev().take_while(|it| it.objection.is_none()).last().map(|it| it.profile)
+/// The fastest timing that fits, and after which all slower ones do: a fast one may have been lucky.
+fn recommend(profiles: &[ProfileResult]) -> Option<Timing> {
+    profiles.iter().rev().take_while(|it| it.objection.is_none()).last().map(|it| it.timing)
 }
 
 fn text(report: &TuneReport, screen: Screen) -> String {
-    let counts = ["TIMEOUT", "LINK ALARMS", "NODE ALARMS", "STALLS", "MAX SILENCE"].map(Right);
-    let mut table = Table::new([Left("PROFILE")].into_iter().chain(counts).chain([Left("RESULT")]));
-    for it in report.profiles.iter().filter(|it| it.probes_due != 0) {
+    let counts = ["LINK ALARMS", "NODE ALARMS", "STALLS", "MAX SILENCE"].map(Right);
+    let mut table =
+        Table::new([Right("TIMEOUT"), Left("PROFILE")].into_iter().chain(counts).chain([Left("RESULT")]));
+    for it in report.timeouts.iter().filter(|it| it.probes_due != 0) {
         let counts = [it.link_alarms, it.node_alarms, it.stalls].map(|count| Cell::from(count.to_string()));
         let result = it.objection.map_or(Cell::toned("fits", Tone::Good), |why| Cell::toned(why, Tone::Bad));
-        let head = [it.profile.name().into(), format!("{} ms", it.timeout_ms).into()];
+        let head = [format!("{} ms", it.timeout_ms).into(), Cell::maybe(it.profile.map(Profile::name))];
         table.push(
             head.into_iter().chain(counts).chain([format!("{:.2} ms", it.silence_max_ms).into(), result]),
         );
     }
-    let mut links = Table::new([Left("LINK"), Left("INTERFACE"), Left("CONFIGURED"), Left("RECOMMENDED")]);
+    let mut links = Table::new([Left("LINK"), Left("INTERFACE"), Right("CONFIGURED"), Right("RECOMMENDED")]);
     for link in &report.links {
-        let recommended = link.recommended.map_or("none", Profile::name);
-        links.push([&link.link.to_string(), &link.interface, &link.configured, recommended].map(Cell::from));
+        let recommended = link.recommended_timeout_ms.map_or("none".to_owned(), |ms| format!("{ms} ms"));
+        let configured: String = format!("{} ms", link.configured_timeout_ms);
+        links.push([&link.link.to_string(), &link.interface, &configured, &recommended].map(Cell::from));
     }
     let mut text = format!(
         "{} watched each peer for {:.0} s. Its longest stall was {:.2} ms.\n\n{}\n{}\n",
@@ -249,17 +325,20 @@ fn text(report: &TuneReport, screen: Screen) -> String {
         links.render(screen)
     );
     if report.profiles.iter().any(|it| it.objection == Some(NOT_TESTED)) {
-        text.push_str("Faster profiles were not tested on every link; --all-profiles tests them.\n");
+        text.push_str("Shorter timeouts were not tested on every link; --all-profiles tests them.\n");
     }
     for skipped in &report.skipped {
         let _ = writeln!(text, "{}", skipped.line());
     }
-    text + &match report.recommended {
-        Some(profile) => format!(
-            "Recommended: profile = \"{}\"\nRun this on every node under peak load, and take the slowest recommendation.\n",
-            profile.name()
+    if report.interrupted {
+        text.push_str("Interrupted: these are the results so far.\n");
+    }
+    text + &match recommend(&report.timeouts) {
+        Some(timing) => format!(
+            "Recommended: {}\nFirst run this on every node under peak load, and take the longest timeout.\n",
+            timing.command()
         ),
-        None => "No profile fits. Check the links for loss with `ringbeat link`.\n".to_owned(),
+        None => "No timeout fits. Check the links for loss with `ringbeat link`.\n".to_owned(),
     }
 }
 
@@ -269,7 +348,8 @@ mod tests {
 
     #[test]
     fn only_the_next_faster_profile_is_near() {
-        let near = |interval_us| Profile::ALL.map(|profile| is_near(interval_us, profile));
+        let near = |interval_us| Profile::ALL.map(|profile| is_near(interval_us, profile.into()));
+        assert_eq!(near(400_000), [false, false, true, true]);
         assert_eq!(near(100_000), [false, false, true, true]);
         assert_eq!(near(5000), [false, true, true, true]);
         assert_eq!(near(1000), [true; 4]);
@@ -281,7 +361,7 @@ mod tests {
             silence_max_ms: 6.0,
             probes_due: 100,
             probes_sent: 99,
-            ..ProfileResult::empty(Profile::Lan)
+            ..ProfileResult::empty(Profile::Lan.into())
         };
         assert_eq!(calm.judge(), None);
         assert_eq!(ProfileResult { link_alarms: 1, ..calm }.judge(), Some("false alarms"));
@@ -293,11 +373,11 @@ mod tests {
     #[test]
     fn a_lucky_fast_profile_is_not_recommended() {
         let failing = |failing: &[Profile]| {
-            let result = |it| ProfileResult {
+            let result = |it: Profile| ProfileResult {
                 objection: failing.contains(&it).then_some(""),
-                ..ProfileResult::empty(it)
+                ..ProfileResult::empty(it.into())
             };
-            recommend(&Profile::ALL.map(result))
+            recommend(&Profile::ALL.map(result)).and_then(Timing::profile)
         };
         assert_eq!(failing(&[]), Some(Profile::Metal));
         assert_eq!(failing(&[Profile::Fast]), Some(Profile::Lan));

@@ -241,7 +241,13 @@ impl DrillReport {
     }
 
     fn render(&self, screen: Screen) -> String {
-        let mut table = Table::new([Left("STEP"), Right("OUTAGE ms"), Right("BACK ms"), Left("RESULT")]);
+        let mut table = Table::new([
+            Left("STEP"),
+            Right("OUTAGE ms"),
+            Right("BACK ms"),
+            Right("CLIENT ms"),
+            Left("RESULT"),
+        ]);
         let mut notes = String::new();
         for step in &self.steps {
             let result = match step.result {
@@ -255,9 +261,13 @@ impl DrillReport {
                 step.name().into(),
                 Cell::maybe_decimal(step.outage_ms, 1),
                 Cell::maybe_decimal(step.return_outage_ms, 1),
+                Cell::maybe_decimal(step.client_outage_ms(), 1),
                 result,
             ]);
             notes.extend(step.reason.iter().map(|it| one_line(&format!("{}: {it}", step.name())) + "\n"));
+        }
+        if self.steps.iter().any(|step| step.probe.is_some()) {
+            notes.push_str("CLIENT is the longest outage of the floating IP, probed from a third node.\n");
         }
         let last = match &self.displaced[..] {
             [] => "All resources are where they were.".to_owned(),
@@ -267,7 +277,7 @@ impl DrillReport {
             names => format!("Not back yet: {}; see `ringbeat mon`.", one_line(&short_list(names.to_vec()))),
         };
         format!(
-            "\n{}{notes}{last}\nAfter a crash, detection and fencing add to the outage; see `ringbeat doctor`.\n",
+            "\n{}{notes}{last}\nAfter a crash, detection and fencing add to the outage; see `ringbeat bench crash`.\n",
             table.render(screen)
         )
     }

@@ -14,7 +14,8 @@ use ringbeat_core::policy::scene::holders;
 use serde::Serialize;
 
 use super::{outage, readiness};
-use crate::bench::refusal;
+use crate::bench::client_probe::{ClientProbe, ProbeFacts};
+use crate::bench::{refusal, to_ms};
 use crate::cluster::Cluster;
 use crate::desired::change::wait;
 use crate::failure::Failure;
@@ -22,6 +23,7 @@ use crate::operation::{self, OperationChannel};
 
 /// The main loop publishes an event a moment after the status shows it.
 const EVENT_DELAY: Duration = Duration::from_millis(50);
+const PROBE_INTERVAL_US: u64 = 1000;
 /// How long the resources get to come back once the step has no time left.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -61,6 +63,10 @@ pub(super) struct DrillStep {
     pub(super) reason: Option<String>,
     pub(super) outage_ms: Option<f64>,
     pub(super) return_outage_ms: Option<f64>,
+    /// Who has probed a floating IP of the step.
+    pub(super) probe: Option<ProbeFacts>,
+    /// The outages that it has seen, in their order. A move that loses no probe has none.
+    pub(super) client_outages_ms: Vec<f64>,
 }
 
 impl DrillStep {
@@ -87,6 +93,7 @@ impl DrillStep {
             return Ok(());
         }
         let running = self.running_dependents(&cluster)?;
+        let probe: Option<ClientProbe<'_>> = self.start_probe(cluster, desired);
         let since = cluster.client()?.events(None, Some(1))?.last().map(|it| it.seq);
         let request = operation::begin(
             Operation::Drill { resource: self.resource.clone(), node: self.node.clone() },
@@ -142,6 +149,9 @@ impl DrillStep {
         )?;
         std::thread::sleep(EVENT_DELAY);
         let events = cluster.client()?.events(since, None)?;
+        if let Some(probe) = probe {
+            self.take_probe(&probe);
+        }
         let outages = outage::measure(&events, &self.homes, desired);
         [self.outage_ms, self.return_outage_ms] =
             [0, 1].map(|way| outages[way].map(|ms| ms + unclaimed[way].as_millis() as f64));
@@ -152,6 +162,32 @@ impl DrillStep {
         }
         self.result = if self.reason.is_none() { StepResult::Passed } else { StepResult::Failed };
         Ok(())
+    }
+
+    /// The step does not depend on the probe, so an error only leaves the client's figures out.
+    fn start_probe<'a>(&self, cluster: Cluster<'a>, desired: &Desired) -> Option<ClientProbe<'a>> {
+        let mut moved = desired.resources.iter().filter(|resource| self.homes.contains_key(&resource.name));
+        let (name, address) =
+            moved.find_map(|resource| Some((&resource.name, desired.whole(resource).address()?)))?;
+        let mut bystanders: Vec<String> =
+            cluster.client().ok()?.peers().ok()?.into_iter().map(|peer| peer.name).collect();
+        let involved = [self.homes.get(name), self.destinations.get(name), Some(&self.node)];
+        bystanders.retain(|node| !involved.contains(&Some(node)));
+        ClientProbe::start(cluster, Some(address), &bystanders, PROBE_INTERVAL_US).ok()
+    }
+
+    fn take_probe(&mut self, probe: &ClientProbe<'_>) {
+        let Some(facts) = probe.facts() else { return };
+        let stamps = probe.stamps(&facts.node).ok().and_then(|mut stamps| stamps.remove(&facts.node));
+        if let Some(stamps) = stamps.filter(|stamps| stamps.is_answered) {
+            self.client_outages_ms = stamps.gaps.iter().map(|gap| to_ms(gap.outage_ns)).collect();
+            self.probe = Some(facts);
+        }
+    }
+
+    /// The longest outage at the client.
+    pub(super) fn client_outage_ms(&self) -> Option<f64> {
+        self.probe.as_ref().map(|_| self.client_outages_ms.iter().copied().fold(0.0, f64::max))
     }
 
     /// Ends the step in any phase. The error says what becomes of the resources.

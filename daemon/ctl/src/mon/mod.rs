@@ -1,7 +1,8 @@
 //! `ringbeat mon`: the cluster on one screen, once or after each change.
 
-mod addresses;
+pub(crate) mod addresses;
 mod page;
+mod screen;
 pub(crate) mod words;
 
 use std::io;
@@ -92,6 +93,14 @@ fn is_temporary(error: &ClientError) -> bool {
 
 fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let output = cluster.output;
+    if output.is_text() && crate::terminal::is_interactive() {
+        if let Err(error) = Client::connect(cluster.socket).and_then(|mut client| client.snapshot())
+            && !is_temporary(&error)
+        {
+            return Err(error.into());
+        }
+        return screen::run(cluster).map(|()| Exit::Fine);
+    }
     // The last thing printed, so that a pipe gets only changes.
     let mut shown: Option<ClusterSnapshot> = None;
     let (mut is_outage_shown, mut labels) = (false, AddressLabels::default());

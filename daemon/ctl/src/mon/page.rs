@@ -4,13 +4,12 @@ use ringbeat_admin::readiness::ServiceRestarts;
 use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_admin::states::{FencingOutcome, is_pending};
 use ringbeat_control::text::printable;
-use ringbeat_control::{
-    ClusterSnapshot, EdgeState, FencingReport, HealthLevel, LinkState, Mode, ResourceSnapshot,
-};
+use ringbeat_control::{ClusterSnapshot, EdgeState, FencingReport, HealthLevel, LinkState, ResourceSnapshot};
 
 use super::words::{self, Toned, local_time};
 use crate::failure::Failure;
 use crate::table::{Paint, Tone};
+use crate::terminal::Row;
 
 const DATE_TIME: &str = "%Y-%m-%d %H:%M:%S";
 /// Finished fencings that are shown. `ringbeat fence history` has the rest.
@@ -59,6 +58,10 @@ impl Page {
         self
     }
 
+    pub(super) fn rows(self) -> Vec<Row> {
+        self.lines.into_iter().map(Row::from_iter).collect()
+    }
+
     /// Every line in full.
     pub(super) fn whole(&self, paint: Paint) -> String {
         self.lines.iter().map(|line| painted(line, paint, usize::MAX) + "\n").collect()
@@ -93,7 +96,7 @@ impl Page {
         let mut page = Self::default();
         page.summary(snapshot);
         page.nodes(snapshot);
-        page.links(snapshot);
+        page.links(snapshot, details);
         page.resources(snapshot, healthy_max);
         page.checks(details);
         page.restarts(details);
@@ -143,7 +146,7 @@ impl Page {
         }
     }
 
-    fn links(&mut self, snapshot: &ClusterSnapshot) {
+    fn links(&mut self, snapshot: &ClusterSnapshot, details: &SnapshotDetails) {
         self.heading("Links");
         let names = width(snapshot.links.iter().map(|link| &link.interface));
         for link in &snapshot.links {
@@ -165,10 +168,10 @@ impl Page {
                 line.push(plain(format!(", round trip {}", words::duration(us))));
             }
             line.push(plain(format!(
-                ", deadline {}, {}",
+                ", timeout {}, {}",
                 words::duration(link.deadline_us as f64),
-                // The snapshot has one mode for generic XDP and tc.
-                if link.mode == Mode::Generic { "kernel" } else { link.mode.name() }
+                // An older daemon has one mode for generic XDP and tc.
+                details.hooks.get(&link.id.to_string()).map_or(link.mode.name(), String::as_str)
             )));
             self.push(line);
         }
@@ -228,15 +231,7 @@ impl Page {
         }
         let names: usize = width(details.checks().map(|(_, name, _)| name));
         for (kind, name, results) in details.checks() {
-            let failing: Vec<&str> =
-                results.iter().filter(|(_, passes)| !**passes).map(|(node, _)| node.as_str()).collect();
-            let state: Toned = match results.len() {
-                _ if !failing.is_empty() => (Tone::Bad, format!("fails on {}", failing.join(", "))),
-                0 => (Tone::Warning, "no result".to_owned()),
-                1 => (Tone::Good, "passes on 1 node".to_owned()),
-                count => (Tone::Good, format!("passes on {count} nodes")),
-            };
-            self.push([plain(format!("  {name:names$}  {kind:10}  ")), state]);
+            self.push([plain(format!("  {name:names$}  {kind:10}  ")), words::check_state(results)]);
         }
     }
 

@@ -1,5 +1,7 @@
 //! The wording that `mon` and `top` share. The results may contain control characters; the caller escapes them.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use ringbeat_control::{
@@ -96,6 +98,18 @@ pub(crate) fn placement(resource: &ResourceSnapshot) -> Vec<Toned> {
     InstanceState::EVERY.into_iter().filter_map(entry).collect()
 }
 
+/// The state of a check, from whether it passes on each node.
+pub(crate) fn check_state(results: &BTreeMap<String, bool>) -> Toned {
+    let failing: Vec<&str> =
+        results.iter().filter(|(_, passes)| !**passes).map(|(node, _)| node.as_str()).collect();
+    match results.len() {
+        _ if !failing.is_empty() => (Tone::Bad, format!("fails on {}", failing.join(", "))),
+        0 => (Tone::Warning, "no result".to_owned()),
+        1 => (Tone::Good, "passes on 1 node".to_owned()),
+        count => (Tone::Good, format!("passes on {count} nodes")),
+    }
+}
+
 /// The state of an `[[address]]`.
 pub(crate) fn holder(snapshot: &ClusterSnapshot, address: &AddressReport) -> Toned {
     match &address.holder {
@@ -139,7 +153,9 @@ pub(crate) fn no_resources(snapshot: &ClusterSnapshot) -> &'static str {
 /// Local time in a `strftime` format.
 pub(crate) fn local_time(time_ms: u64, format: &str) -> String {
     let time = i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    time.unwrap_or_default().to_zoned_datetime(TimeZone::system()).strftime(format).to_string()
+    // The golden files are in UTC.
+    let zone: TimeZone = if cfg!(test) { TimeZone::UTC } else { TimeZone::system() };
+    time.unwrap_or_default().to_zoned_datetime(zone).strftime(format).to_string()
 }
 
 /// A short duration with its unit.

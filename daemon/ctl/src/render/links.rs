@@ -6,12 +6,14 @@ use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table};
 
 pub(crate) fn links(links: &[DetailedLinkReport], screen: Screen) -> String {
-    let tables = [link_table(links), edge_table(links), drop_table(links)];
+    let tables = [link_table(links, screen), edge_table(links), drop_table(links)];
     let tables = tables.iter().enumerate().filter(|(at, table)| *at == 0 || !table.is_empty());
     tables.map(|(_, table)| table.render(screen)).collect::<Vec<_>>().join("\n")
 }
 
-fn link_table(links: &[DetailedLinkReport]) -> Table {
+fn link_table(links: &[DetailedLinkReport], screen: Screen) -> Table {
+    // Scripts find the column by its released name.
+    let timeout: &str = if screen.columns.is_some() { "TIMEOUT_US" } else { "DEADLINE_US" };
     let mut table = Table::new([
         Left("TYPE"),
         Right("LINK"),
@@ -25,7 +27,7 @@ fn link_table(links: &[DetailedLinkReport]) -> Table {
         Left("PROFILE"),
         Right("INTERVAL_US"),
         Right("COUNT"),
-        Right("DEADLINE_US"),
+        Right(timeout),
         Right("LATE_P50_US"),
         Right("LATE_P99_US"),
         Right("LATE_MAX_US"),
@@ -46,7 +48,7 @@ fn link_table(links: &[DetailedLinkReport]) -> Table {
         "PROFILE",
         "ADDRESS",
         "LATE_P99_US",
-        "DEADLINE_US",
+        "TIMEOUT_US",
     ]);
     for link in links {
         let [late_p50, late_p99, late_max] = cells(&link.probe_lateness_us);

@@ -8,7 +8,7 @@ use ringbeat_control::{
     Stats, Status, ViewReport, Votes,
 };
 
-pub(super) fn status() -> Status {
+pub(crate) fn status() -> Status {
     Status {
         cluster: "demo".to_owned(),
         node_id: 1,
@@ -153,7 +153,7 @@ fn edge(id: u8, state: EdgeState) -> EdgeReport {
     }
 }
 
-pub(super) fn detailed_links() -> Vec<ringbeat_control::DetailedLinkReport> {
+pub(crate) fn detailed_links() -> Vec<ringbeat_control::DetailedLinkReport> {
     links().into_iter().map(Into::into).collect()
 }
 
@@ -259,7 +259,7 @@ pub(super) fn peers() -> Vec<PeerReport> {
     vec![own, stalled, unknown]
 }
 
-pub(super) fn events() -> Vec<EventRecord> {
+pub(crate) fn events() -> Vec<EventRecord> {
     let down = EventRecord {
         seq: 41,
         stamp_ns: 123_456_789_012,

@@ -15,6 +15,11 @@ const BEATS_PER_TIMEOUT: u32 = 5;
 const TIMEOUTS_PER_STALL: u32 = 10;
 const STALL_LEAST: Duration = Duration::from_secs(1);
 
+/// The `daemon_stall_ms` that suits a timeout.
+pub(super) fn daemon_stall_ms(timeout: Duration) -> u32 {
+    u32::try_from(STALL_LEAST.max(timeout * TIMEOUTS_PER_STALL).as_millis()).unwrap_or(u32::MAX)
+}
+
 /// The ring's `token_ms` is left out: its default is ten times the timeout.
 pub(super) fn generate(
     options: &SetupOptions,
@@ -29,8 +34,7 @@ pub(super) fn generate(
         "version = 1".to_owned(),
     ];
     if let Some(timeout) = timeout {
-        lines
-            .push(format!("daemon_stall_ms = {}", STALL_LEAST.max(timeout * TIMEOUTS_PER_STALL).as_millis()));
+        lines.push(format!("daemon_stall_ms = {}", daemon_stall_ms(timeout)));
     }
     if options.two_node {
         lines.push("\n[quorum]\ntwo_node = true".to_owned());

@@ -39,8 +39,8 @@ pub(super) fn check_nodes(nodes: &[NodeFacts], wanted: &ExistingConfig) -> Resul
 }
 
 fn refuse(nodes: &[NodeFacts], conflict: impl Fn(&NodeFacts) -> Option<String>) -> Result<(), SetupError> {
-    let help = "nothing was changed. To continue an earlier setup, repeat its arguments. To discard the cluster on a \
-                node, run `ringbeat cluster destroy` there";
+    let help = "nothing was changed. To continue an earlier setup, repeat its arguments. To change the timeout, \
+                run `ringbeat cluster timeout`. To discard the cluster on a node, run `ringbeat cluster destroy` there";
     let results = nodes.iter().map(|node| match conflict(node) {
         Some(reason) => Err(SetupError::new(ErrorKind::Exists, format!("{}: {reason}", node.name), help)),
         None => Ok(()),

@@ -40,6 +40,11 @@ pub(crate) enum ClusterVerb {
     /// Run it on a member. Finds the unused ports that reach each other, shows a plan, then uses ssh to edit ringbeat.toml and
     /// reload all nodes. Resources keep running. Safe to repeat after a failure.
     AddLink(super::node_change::add_link::AddLinkOptions),
+    /// Change the failure detection timeout on all nodes.
+    ///
+    /// Run it on a member. Uses ssh to edit ringbeat.toml and reload all nodes. Resources keep running. Safe to repeat after a
+    /// failure. `ringbeat tune` finds a timeout that fits.
+    Timeout(super::node_change::timeout::TimeoutOptions),
     /// Check the links' cables and NICs, and measure their shortest timeout.
     ///
     /// Acts on all nodes through ssh. Changes no setting, and moves no resource. Exits with 5 if a finding is bad, such as a
@@ -74,6 +79,8 @@ pub(crate) enum ClusterVerb {
         action: ringbeat_control::admin::AdminAction,
     },
     /// Show the nodes found for a corosync.conf that lists none.
+    ///
+    /// `cluster confirm`, `cluster add` and `cluster remove` change that list. For any other cluster, see `ringbeat node`.
     Nodes,
     /// Confirm that the nodes found are the whole cluster, to give it quorum.
     ///
@@ -86,14 +93,17 @@ pub(crate) enum ClusterVerb {
     },
     /// Add a waiting node to a confirmed node list.
     ///
-    /// For a corosync.conf that lists no nodes. All nodes then reload by themselves.
+    /// For a corosync.conf that lists no nodes. All nodes then reload by themselves. For any other cluster, use `cluster add-node`.
+    #[command(hide = true)]
     Add {
         /// The node's name, as `ringbeat cluster nodes` shows it.
         node: String,
     },
     /// Remove a stopped node from a confirmed node list.
     ///
-    /// For a corosync.conf that lists no nodes. All nodes then reload by themselves.
+    /// For a corosync.conf that lists no nodes. All nodes then reload by themselves. For any other cluster, use
+    /// `cluster remove-node`.
+    #[command(hide = true)]
     Remove {
         /// The node's name.
         node: String,
@@ -114,7 +124,7 @@ pub(crate) struct SetupOptions {
     /// Heartbeat timing: metal, fast, lan or wan [default: lan, or a timeout that covers a bond].
     #[arg(long, value_parser = profile)]
     pub(super) profile: Option<Profile>,
-    /// Failure detection timeout, 2s at most; for virtual machines on busy hosts.
+    /// Failure detection timeout, 2s at most; `cluster timeout` changes it later.
     #[arg(long, value_name = "TIME", conflicts_with = "profile", value_parser = detection_timeout)]
     pub(super) timeout: Option<Duration>,
     /// Let the daemons set unused ports, and dedicated NICs that --link names, for low latency.

@@ -41,8 +41,11 @@ fn advice(stall_us: u64, timeout_us: u64) -> String {
         _ if needed_us <= timeout_us => {
             "The timeout covers that; a live migration may take longer".to_owned()
         }
-        Some(ms) => format!("To avoid false alarms, set the cluster up with --timeout {ms}ms"),
-        None => "Use --timeout 2s, and relieve their hosts".to_owned(),
+        Some(ms) => format!(
+            "To avoid false alarms, add --timeout {ms}ms, or run `ringbeat cluster timeout {ms}ms` later"
+        ),
+        None => "Use --timeout 2s, and relieve their hosts; `ringbeat cluster timeout` changes it later"
+            .to_owned(),
     };
     format!(
         "The virtual machines stalled for up to {:.1} ms within {WINDOW:?}. {then}.\n",

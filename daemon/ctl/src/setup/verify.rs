@@ -158,7 +158,7 @@ pub(super) fn wait_for_quorum(
     let message = format!("no quorum with all nodes after {} s", wait.as_secs());
     let help = format!(
         "open UDP ports {} between all nodes and check `ringbeat link` on each, then run the same command \
-         again; the daemons keep running. Virtual machines on busy hosts need a setup with --timeout 2s",
+         again; the daemons keep running. Virtual machines on busy hosts need `ringbeat cluster timeout 2s`",
         plan.udp_ports()
     );
     let lines: String = lines.into_iter().flatten().collect();

@@ -1,123 +1,248 @@
 //! The state behind the screen of `ringbeat top`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 
-use ringbeat_control::{ClusterSnapshot, EventRecord, PeerTimings};
+use ringbeat_admin::measure::{HistorySpan, MeasureRequest, NodeHearing, NodeHistory};
+use ringbeat_admin::snapshot::SnapshotDetails;
+use ringbeat_control::{ClusterSnapshot, EventRecord};
+
+use crate::terminal::{Pager, Row};
 
 pub(super) const EVENTS_KEPT: usize = 500;
-/// More samples than a sparkline has columns.
-const SAMPLES_KEPT: usize = 240;
-/// Snapshots come faster during a failover. Samples stay about a second apart.
-const SAMPLE_MS: u64 = 900;
 
-/// The heartbeats of one peer on one link during about one second, in ns. A value is none if no heartbeat arrived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TimingSample {
-    /// The median.
-    pub(super) round_trip: Option<u64>,
-    /// The 99th percentile.
-    pub(super) jitter: Option<u64>,
-    /// The longest gap between two heartbeats.
-    pub(super) silence: Option<u64>,
+#[derive(Debug)]
+pub(super) struct ClusterNews {
+    pub(super) snapshot: ClusterSnapshot,
+    pub(super) details: SnapshotDetails,
+    /// By resource.
+    pub(super) addresses: BTreeMap<String, IpAddr>,
 }
 
-/// A part of the screen that scrolls.
+pub(super) enum News {
+    /// Or why there is none.
+    Cluster(Result<Box<ClusterNews>, String>),
+    /// A stream begins with the events that the daemon has kept.
+    Event {
+        event: Box<EventRecord>,
+        is_first: bool,
+    },
+    /// By the node that hears.
+    Matrix(BTreeMap<String, NodeHearing>),
+    History(MeasureRequest, Option<NodeHistory>),
+    JobEnded {
+        job: Job,
+        has_succeeded: bool,
+        text: String,
+    },
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pane {
+    Nodes,
     Links,
     Resources,
     Events,
 }
 
+impl Pane {
+    pub(super) const ALL: [Self; 4] = [Self::Nodes, Self::Links, Self::Resources, Self::Events];
+}
+
+/// What Enter and the actions apply to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    Node(String),
+    Resource(String),
+}
+
+/// A line that can be selected.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    /// The selection follows it when the lines change their order.
+    pub(super) key: String,
+    pub(super) subject: Option<Subject>,
+    pub(super) row: Row,
+    /// It goes first if not all lines fit.
+    pub(super) needs_attention: bool,
+}
+
+/// What a pane would show if it had the room.
+#[derive(Debug, Default)]
+pub(super) struct PaneContent {
+    pub(super) title: String,
+    pub(super) head: Vec<Row>,
+    pub(super) entries: Vec<Entry>,
+    pub(super) foot: Vec<Row>,
+}
+
+/// A pane as it was last drawn.
+#[derive(Debug, Default)]
+pub(super) struct PaneState {
+    pub(super) entries: Vec<Entry>,
+    /// The key of the selected entry; none for the first.
+    pub(super) selected: Option<String>,
+    /// The first visible entry, and how many fit.
+    pub(super) offset: usize,
+    pub(super) room: usize,
+}
+
+impl PaneState {
+    pub(super) fn position(&self) -> usize {
+        self.entries.iter().position(|entry| Some(&entry.key) == self.selected.as_ref()).unwrap_or(0)
+    }
+}
+
+/// A `ringbeat` command that a key runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Job {
+    /// Its verbs and options.
+    pub(super) words: Vec<&'static str>,
+    pub(super) names: Vec<String>,
+    /// It only shows what it would change, and the user is asked afterwards.
+    pub(super) is_preview: bool,
+}
+
+impl Job {
+    pub(super) fn arguments(&self) -> Vec<&str> {
+        let options = self.is_preview.then_some("--check").into_iter().chain(["--"]);
+        self.words.iter().copied().chain(options).chain(self.names.iter().map(String::as_str)).collect()
+    }
+
+    pub(super) fn text(&self) -> String {
+        format!("ringbeat {} {}", self.words.join(" "), self.names.join(" "))
+    }
+}
+
+/// What covers the panes, or takes the keys.
+#[derive(Debug, Default)]
+pub(super) enum Dialog {
+    #[default]
+    None,
+    Filter,
+    Help(Pager),
+    /// The name of the node is being typed, or chosen with Tab.
+    Move {
+        job: Job,
+        nodes: Vec<String>,
+        typed: String,
+    },
+    /// `output` has whether it has succeeded.
+    Job {
+        job: Job,
+        output: Option<(bool, String)>,
+        pager: Pager,
+    },
+}
+
 #[derive(Debug)]
 pub(super) struct TopModel {
-    pub(super) snapshot: ClusterSnapshot,
-    /// Why `snapshot` is no longer updated.
+    pub(super) cluster: ClusterNews,
+    /// Why `cluster` is no longer updated.
     pub(super) error: Option<String>,
-    /// By link and peer, newest first.
-    pub(super) samples: BTreeMap<(u8, String), VecDeque<TimingSample>>,
-    /// The time and the histograms of the last sample.
-    sampled: (u64, Vec<PeerTimings>),
-    /// By link and peer: the heartbeats that were lost before `top` started.
-    pub(super) lost_before: BTreeMap<(u8, String), u64>,
+    pub(super) matrix: BTreeMap<String, NodeHearing>,
+    /// With its request. It is none if that node has not answered.
+    pub(super) history: Option<(MeasureRequest, Option<NodeHistory>)>,
     /// Newest first.
     pub(super) events: VecDeque<EventRecord>,
     pub(super) focus: Pane,
-    /// The first visible line of each pane.
-    offsets: [usize; 3],
+    pub(super) panes: [PaneState; 4],
+    /// Only the pane with the focus is shown.
+    pub(super) is_zoomed: bool,
+    pub(super) filter: String,
+    /// The only link that is shown.
+    pub(super) link: Option<u8>,
+    pub(super) span: Option<HistorySpan>,
+    /// The width of the plots when they were last drawn.
+    pub(super) plot_columns: u16,
+    pub(super) dialog: Dialog,
+    /// Why the last key has done nothing.
+    pub(super) hint: Option<&'static str>,
+    /// A command that is to be run.
+    pub(super) job: Option<Job>,
+    pub(super) may_change: bool,
+    pub(super) has_unicode: bool,
 }
 
 impl TopModel {
-    pub(super) fn new(snapshot: ClusterSnapshot) -> Self {
-        let lost = snapshot
-            .links
-            .iter()
-            .flat_map(|link| link.peers.iter().map(|peer| ((link.id, peer.name.clone()), peer.lost)));
+    pub(super) fn new(snapshot: ClusterSnapshot, may_change: bool, has_unicode: bool) -> Self {
+        let mut panes: [PaneState; 4] = Default::default();
+        panes[Pane::Nodes as usize].selected = Some(snapshot.status.node_name.clone());
         Self {
-            lost_before: lost.collect(),
-            sampled: (snapshot.time_ms, snapshot.timings.clone()),
-            snapshot,
+            cluster: ClusterNews {
+                snapshot,
+                details: SnapshotDetails::default(),
+                addresses: BTreeMap::new(),
+            },
             error: None,
-            samples: BTreeMap::new(),
+            matrix: BTreeMap::new(),
+            history: None,
             events: VecDeque::new(),
-            focus: Pane::Resources,
-            offsets: [0; 3],
+            focus: Pane::Nodes,
+            panes,
+            is_zoomed: false,
+            filter: String::new(),
+            link: None,
+            span: None,
+            plot_columns: 0,
+            dialog: Dialog::None,
+            hint: None,
+            job: None,
+            may_change,
+            has_unicode,
         }
     }
 
-    pub(super) fn update(&mut self, snapshot: ClusterSnapshot) {
-        // A new daemon's histograms start from zero.
-        if snapshot.status.incarnation != self.snapshot.status.incarnation {
-            self.sampled.1.clear();
-            self.lost_before.clear();
-        }
-        if snapshot.time_ms.abs_diff(self.sampled.0) >= SAMPLE_MS {
-            let none = PeerTimings::default();
-            for now in &snapshot.timings {
-                let before = self
-                    .sampled
-                    .1
-                    .iter()
-                    .find(|it| it.link == now.link && it.peer == now.peer)
-                    .unwrap_or(&none);
-                let samples = self.samples.entry((now.link, now.peer.clone())).or_default();
-                samples.push_front(TimingSample {
-                    round_trip: now.round_trip.since(&before.round_trip).quantile_ns(500),
-                    jitter: now.jitter.since(&before.jitter).quantile_ns(990),
-                    silence: now.silence.since(&before.silence).quantile_ns(1000),
-                });
-                samples.truncate(SAMPLES_KEPT);
+    pub(super) fn take(&mut self, news: News) {
+        match news {
+            News::Cluster(Ok(cluster)) => (self.cluster, self.error) = (*cluster, None),
+            News::Cluster(Err(error)) => self.error = Some(error),
+            News::Event { event, is_first } => {
+                self.events.truncate(if is_first { 0 } else { EVENTS_KEPT - 1 });
+                self.events.push_front(*event);
             }
-            self.sampled = (snapshot.time_ms, snapshot.timings.clone());
+            News::Matrix(matrix) => self.matrix = matrix,
+            News::History(request, history) => self.history = Some((request, history)),
+            News::JobEnded { job: ended, has_succeeded, text } => {
+                if let Dialog::Job { job, output, .. } = &mut self.dialog
+                    && *job == ended
+                {
+                    *output = Some((has_succeeded, text));
+                }
+            }
         }
-        (self.snapshot, self.error) = (snapshot, None);
     }
 
-    pub(super) fn push_event(&mut self, event: EventRecord) {
-        self.events.push_front(event);
-        self.events.truncate(EVENTS_KEPT);
-        // A reader who has scrolled keeps the same lines in view.
-        let offset = &mut self.offsets[Pane::Events as usize];
-        *offset = offset.saturating_add(usize::from(*offset != 0));
+    /// The node whose links are shown: the selected one.
+    pub(super) fn listener(&self) -> &str {
+        self.panes[Pane::Nodes as usize]
+            .selected
+            .as_deref()
+            .unwrap_or(&self.cluster.snapshot.status.node_name)
     }
 
-    pub(super) fn focus_next(&mut self) {
-        self.focus = match self.focus {
-            Pane::Links => Pane::Resources,
-            Pane::Resources => Pane::Events,
-            Pane::Events => Pane::Links,
-        };
+    pub(super) fn history_request(&self) -> MeasureRequest {
+        let node: Option<String> =
+            Some(self.listener().to_owned()).filter(|node| *node != self.cluster.snapshot.status.node_name);
+        MeasureRequest::History { node, span: self.span, columns: self.plot_columns }
     }
 
-    pub(super) fn scroll(&mut self, lines: isize) {
-        let offset = &mut self.offsets[self.focus as usize];
-        *offset = offset.saturating_add_signed(lines);
+    /// A link's interface on this node, or else its id.
+    pub(super) fn link_name(&self, id: u8) -> String {
+        let link = self.cluster.snapshot.links.iter().find(|link| link.id == id && link.interface != "-");
+        link.map_or_else(|| format!("link {id}"), |link| link.interface.clone())
     }
 
-    /// The lines of a pane that are in view, when it has `total` and room for `room`.
-    pub(super) fn window(&mut self, pane: Pane, total: usize, room: usize) -> std::ops::Range<usize> {
-        let offset = &mut self.offsets[pane as usize];
-        *offset = (*offset).min(total.saturating_sub(room));
-        *offset..total.min(*offset + room)
+    /// All links that any node is on.
+    pub(super) fn link_ids(&self) -> Vec<u8> {
+        let heard = self.matrix.values().flatten().map(|link| link.link);
+        let ids: std::collections::BTreeSet<u8> =
+            self.cluster.snapshot.links.iter().map(|link| link.id).chain(heard).collect();
+        ids.into_iter().collect()
+    }
+
+    pub(super) fn begin(&mut self, job: Job) {
+        self.job = Some(job.clone());
+        self.dialog = Dialog::Job { job, output: None, pager: Pager::default() };
     }
 }

@@ -153,6 +153,7 @@ fn explain(reason: Drop, verdict: Verdict, record: &TraceRecord) -> String {
         Drop::Incarnation => "no handshake with this run of the sender's daemon",
         Drop::TargetIncarnation => "meant for an earlier run of this node's daemon",
         Drop::Replayed => "a duplicate, or overtaken by a later frame",
+        Drop::Silenced => "`ringbeat bench crash` has silenced this node",
         Drop::FutureStamp => "it returns a timestamp that this node has not sent yet",
     }
     .to_owned()

@@ -21,6 +21,7 @@ use self::line::{HEADER, TracedFrame, verdict_name};
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::link_name;
 use crate::node_config;
 use crate::output::Output;
 
@@ -29,9 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(crate) struct TraceOptions {
-    /// Only this link; can be repeated.
-    #[arg(long = "link", value_name = "ID")]
-    links: Vec<u8>,
+    /// Only this link, by id or interface; can be repeated.
+    #[arg(long = "link", value_name = "LINK", value_parser = crate::link_name::parse)]
+    links: Vec<String>,
     /// Only frames from and to this node; can be repeated.
     #[arg(long = "peer", value_name = "NODE")]
     peers: Vec<String>,
@@ -57,13 +58,19 @@ fn verdict_bit(name: String) -> u64 {
 }
 
 impl TraceOptions {
-    fn filter(&self, config: &Config) -> Result<TraceFilter, Failure> {
+    fn filter(&self, config: &Config, cluster: &Cluster<'_>) -> Result<TraceFilter, Failure> {
         let mut links: u64 = 0;
-        for &id in &self.links {
-            let known: Vec<u8> = config.links().iter().map(ringbeat_config::Link::id).collect();
-            if !known.contains(&id) {
-                return Err(Failure::NoSuchLink { id, known });
-            }
+        for name in &self.links {
+            // The file may leave the interface to the daemon, which is asked last, because it may hang.
+            let configured = config.links().iter().map(|link| (link.id(), link.interface().unwrap_or("-")));
+            let id: u8 = link_name::resolve(name, configured).or_else(|unknown| {
+                let running = cluster
+                    .client()
+                    .ok()
+                    .and_then(|mut client| client.detailed_links().ok())
+                    .ok_or(unknown)?;
+                link_name::resolve(name, running.iter().map(|link| (link.id, link.interface.as_str())))
+            })?;
             links |= 1 << id;
         }
         let mut peers: u64 = 0;
@@ -90,7 +97,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &TraceOptions) -> Result<Exit,
         });
     }
     let config: Config = node_config::load(cluster.config)?;
-    let (name, filter): (&str, TraceFilter) = (config.cluster().name(), options.filter(&config)?);
+    let (name, filter): (&str, TraceFilter) = (config.cluster().name(), options.filter(&config, cluster)?);
     let mut trace: Option<KernelTrace> =
         Some(KernelTrace::open(name, filter)?.ok_or_else(|| no_programs(name))?);
     let is_interrupted = crate::operation::catch_interrupts()?;

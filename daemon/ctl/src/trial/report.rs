@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use ringbeat_admin::outlook::{Deed, Outlook, named};
 use ringbeat_admin::readiness::LossForecast;
 use ringbeat_admin::snapshot::SnapshotDetails;
+use ringbeat_config::Timing;
 use ringbeat_control::{EventRecord, ScriptEvent};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Kind, Role};
@@ -160,8 +161,14 @@ impl TrialReport {
         let (hours, minutes) = (self.watched_s / 3600, self.watched_s / 60 % 60);
         let advice = self.recommended_timeout_ms.map(|ms| {
             let resolution_ms: f64 = self.peers.iter().map(|peer| peer.resolution_ms).fold(0.0, f64::max);
-format!("A timeout of {ms} ms would have been enough: interval_us = {}, count = 10.\n\
-Outages shorter than the interval of {resolution_ms} ms can pass unseen; `ringbeat tune` tests shorter timeouts.\n", ms * 100)
+            let next: String = match Timing::of_timeout(std::time::Duration::from_millis(ms)) {
+                Some(timing) => format!("{} sets it", timing.command()),
+                None => "that is longer than the longest lease of 2 s".to_owned(),
+            };
+            format!(
+                "A timeout of {ms} ms would have been enough; {next}.\n\
+                 Outages shorter than the interval of {resolution_ms} ms can pass unseen; `ringbeat tune` tests shorter timeouts.\n"
+            )
         });
         format!(
             "\nHeartbeats of {hours} h {minutes} min:\n{}The longest stall was {:.1} ms. The timeout is {} ms.\n{}{}",

@@ -21,7 +21,7 @@ use super::link_edit::{self, NewLink};
 use super::member::Member;
 use super::options::CommonOptions;
 use super::plan::refusal;
-use super::{POLL_INTERVAL, checked_host, connect, usage};
+use super::{POLL_INTERVAL, all_files};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -56,16 +56,23 @@ struct AddLinkReport {
 }
 
 pub(crate) fn run(output: Output, options: &AddLinkOptions) -> Result<Exit, Failure> {
-    let mut members: Vec<Member> = survey_members(output, &options.common)?;
-    let own: usize = members[0].config.me();
-    members[..=own].rotate_left(1);
+    let is_of_links =
+        |key: &str| key.starts_with("link.") || key.ends_with(".addresses") || key.ends_with(".ports");
+    let (mut members, own): (Vec<Member>, usize) = all_files::survey(output, &options.common, is_of_links)?;
+    let quorum: QuorumReport = ask(&mut members[own].shell, "quorum")?;
+    if quorum.change.is_some() {
+        return Err(
+            refusal("a change of nodes, votes or timeouts is not complete", "see `ringbeat quorum`").into()
+        );
+    }
     let mut new: Vec<NewLink> = unfinished(&mut members, own)?;
     let mut notes: Vec<String> = Vec::new();
     if new.is_empty() {
         new = find_links(output, options, &mut members, own, &mut notes)?;
     }
-    let edits: Vec<(String, Config)> =
-        SetupError::collect(members.iter().map(|member| edited(member, &new)))?;
+    let edits: Vec<(String, Config)> = SetupError::collect(members.iter().map(|member| {
+        all_files::checked(member, link_edit::with_links(&member.text, &member.config, &new))
+    }))?;
     let changes = members[own].config.changes_to(&edits[own].1).into_iter();
     let report = AddLinkReport {
         outcome: if options.common.check { "planned" } else { "done" },
@@ -86,7 +93,7 @@ pub(crate) fn run(output: Output, options: &AddLinkOptions) -> Result<Exit, Fail
         if !options.common.yes {
             confirm(output)?;
         }
-        apply(output, &mut members, own, &edits)?;
+        all_files::apply(output, &mut members, own, &edits)?;
         wait(output, &mut members, &report.links, &options.common)?;
     }
     output.value(&report, |report, _| {
@@ -100,35 +107,6 @@ pub(crate) fn run(output: Output, options: &AddLinkOptions) -> Result<Exit, Fail
         }
     })?;
     Ok(Exit::Fine)
-}
-
-/// This node, and then the others in the order of their ids.
-fn survey_members(output: Output, common: &CommonOptions) -> Result<Vec<Member>, SetupError> {
-    let local = "localhost".parse().map_err(|help: &str| usage(help.to_owned()))?;
-    let is_of_links =
-        |key: &str| key.starts_with("link.") || key.ends_with(".addresses") || key.ends_with(".ports");
-    let mut own: Member = Member::survey_during(NodeShell::open(&local, true, true)?, is_of_links)?;
-    let quorum: QuorumReport = ask(&mut own.shell, "quorum")?;
-    if quorum.change.is_some() {
-        return Err(refusal("a change of nodes, votes or timeouts is not complete", "see `ringbeat quorum`"));
-    }
-    let others = own.config.nodes().iter().filter(|node| node.id() != own.config.own().id()).map(|node| {
-        let shell: NodeShell = connect(output, &common.login(node.name()).map_err(usage)?)?;
-        let member: Member = Member::survey_during(checked_host(shell, node.name())?, is_of_links)?;
-        let names = |config: &Config| {
-            config.nodes().iter().map(|node| (node.id(), node.name().to_owned())).collect::<Vec<_>>()
-        };
-        if member.config.cluster().name() != own.config.cluster().name()
-            || names(&member.config) != names(&own.config)
-        {
-            let message: String =
-                format!("{}: the nodes in {CONFIG_PATH} differ from those on {}", member.name, own.name);
-            return Err(refusal(message, "make the files agree, and run `ringbeat reload` on the nodes"));
-        }
-        Ok(member)
-    });
-    let others: Vec<Member> = SetupError::collect(others)?;
-    Ok([own].into_iter().chain(others).collect())
 }
 
 /// The links of this node's file that an interrupted run has not brought to every daemon.
@@ -203,51 +181,6 @@ fn find_links(
         .zip(free)
         .map(|(planned, id)| NewLink::new(id, planned, options.tune, &text, &config));
     Ok(new.collect())
-}
-
-fn edited(member: &Member, new: &[NewLink]) -> Result<(String, Config), SetupError> {
-    let text: String = link_edit::with_links(&member.text, &member.config, new).map_err(|why| {
-        refusal(
-            format!("{}: cannot edit {CONFIG_PATH}: {why}", member.name),
-            "edit it by hand, and run `ringbeat reload`",
-        )
-    })?;
-    let config: Config = Config::parse(&text, CONFIG_PATH, Some(&member.name)).map_err(|error| {
-        SetupError::new(
-            ErrorKind::Invalid,
-            format!("{}: the new file would be invalid: {error}", member.name),
-            error.help(),
-        )
-    })?;
-    Ok((text, config))
-}
-
-/// Writes all files, takes them back if a daemon would refuse its own, and reloads.
-fn apply(
-    output: Output,
-    members: &mut [Member],
-    own: usize,
-    edits: &[(String, Config)],
-) -> Result<(), SetupError> {
-    SetupError::collect(members.iter_mut().map(Member::check_unchanged))?;
-    output.narrate(|_| "Writing files\n".to_owned());
-    let order: Vec<usize> =
-        [own].into_iter().chain((0..members.len()).filter(|position| *position != own)).collect();
-    for &position in &order {
-        members[position].write(&edits[position].0)?;
-    }
-    if let Err(error) = SetupError::collect(members.iter_mut().map(|member| member.reload(true))) {
-        for &position in order.iter().rev() {
-            let before: String = members[position].text.clone();
-            members[position].write(&before)?;
-        }
-        return Err(error);
-    }
-    for member in members {
-        output.narrate(|_| format!("Reloading {}\n", member.name));
-        member.reload(false)?;
-    }
-    Ok(())
 }
 
 fn wait(

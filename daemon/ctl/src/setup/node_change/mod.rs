@@ -3,12 +3,14 @@
 //! The core has the order of the steps. This node's file is written first, so a second run finds the change there and completes it.
 
 pub(crate) mod add_link;
+mod all_files;
 mod edit;
 mod link_edit;
 mod member;
 mod new_ports;
 mod options;
 mod plan;
+pub(crate) mod timeout;
 
 use std::path::Path;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringbeat_admin::doctor::{Finding, Health};
 use ringbeat_admin::ports::{IdleState, Moderation, PortFacts};
-use ringbeat_config::{Config, Profile};
+use ringbeat_config::{Config, Profile, Timing};
 use ringbeat_control::DetailedLinkReport;
 use serde::Serialize;
 
@@ -171,12 +171,17 @@ impl QualifyReport {
             (true, _) => format!("The links are qualified, with {warnings} warnings."),
         };
         let timeout: String = match self.supported_timeout_ms {
-            Some(timeout_ms) => format!(
-                "Shortest supported timeout: {timeout_ms} ms ({}), by {} s of measurement; configured: {} ms.",
-                setting(timeout_ms),
-                self.seconds,
-                self.configured_timeout_ms
-            ),
+            Some(timeout_ms) => {
+                let (seconds, configured_ms) = (self.seconds, self.configured_timeout_ms);
+                let change: Option<Timing> =
+                    Timing::step_above(timeout_ms).filter(|_| timeout_ms != configured_ms);
+                let advice: String = change
+                    .map(|timing| format!("\nTo use it, run {}.", timing.command()))
+                    .unwrap_or_default();
+                format!(
+                    "Shortest supported timeout: {timeout_ms} ms, by {seconds} s of measurement; configured: {configured_ms} ms.{advice}"
+                )
+            }
             None => "Shortest supported timeout: not known.".to_owned(),
         };
         format!("{verdict}\n{timeout}\n")
@@ -203,22 +208,14 @@ fn short_timeout(nodes: &[NodeSurvey], id: u8) -> Option<Finding> {
         "link {id} has a timeout of {configured_ms} ms, and {node} needs {needed_ms} ms; false alarms are likely"
     );
     let advice: String = format!(
-        "give its [[link]] the timing {}, raise `version`, and run `ringbeat reload` on all nodes",
-        setting(needed_ms)
+        "run `ringbeat cluster timeout {} --link {id}`",
+        Timing::step_above(needed_ms)?.timeout_text()
     );
     Some(Finding::new("timeout", Health::Bad, found, advice))
 }
 
 fn profile_with(timeout_ms: f64) -> Option<Profile> {
     Profile::ALL.into_iter().find(|profile| timeout_of(*profile) == timeout_ms)
-}
-
-/// The keys of a `[[link]]` for a timeout.
-fn setting(timeout_ms: f64) -> String {
-    profile_with(timeout_ms).map_or_else(
-        || format!("interval_us = {}, count = 5", timeout_ms * 200.0),
-        |profile| format!("profile = \"{}\"", profile.name()),
-    )
 }
 
 /// Each text once, with its nodes.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringbeat_config::Profile;
+use ringbeat_config::{Profile, Timing};
 use ringbeat_control::{EdgeState, LinkReport};
 use serde::Deserialize;
 
@@ -13,8 +13,6 @@ use super::NodeSurvey;
 use crate::bench::tune::{NO_ANSWER, SILENCE_SHARE_MAX, STOPPED_EARLY};
 use crate::output::Output;
 
-/// The timeouts that are advised beside those of the profiles, in ms. Each has five intervals.
-const TIMEOUTS_MS: [f64; 5] = [50.0, 100.0, 200.0, 1000.0, 2000.0];
 /// The answers that may be on their way when a session ends, for each profile.
 const IN_FLIGHT_MAX: u64 = 8;
 
@@ -30,6 +28,9 @@ pub(super) struct LinkMeasurement {
     pub(super) link: u8,
     /// The fastest first.
     pub(super) profiles: Vec<ProfileMeasurement>,
+    /// The same with the timeouts between the profiles; empty from a release before 0.5.0.
+    #[serde(default)]
+    pub(super) timeouts: Vec<ProfileMeasurement>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -66,7 +67,10 @@ impl Measurement {
     }
 
     fn profiles(&self, link: u8) -> &[ProfileMeasurement] {
-        self.links.iter().find(|known| known.link == link).map_or(&[], |known| &known.profiles)
+        self.links
+            .iter()
+            .find(|known| known.link == link)
+            .map_or(&[], |known| if known.timeouts.is_empty() { &known.profiles } else { &known.timeouts })
     }
 
     /// At the fastest profile that fits, or else the slowest. A faster one may have overloaded the link.
@@ -107,7 +111,7 @@ impl Measurement {
 
     /// The shortest timeout that fits a link of this node, in ms.
     pub(super) fn timeout_ms(&self, link: u8) -> Option<f64> {
-        let candidates = Profile::ALL.map(timeout_of).into_iter().chain(TIMEOUTS_MS);
+        let candidates = Timing::steps().map(Timing::timeout_ms);
         candidates.filter(|timeout_ms| self.fits(link, *timeout_ms, timeout_ms / 5.0)).reduce(f64::min)
     }
 }
@@ -176,7 +180,10 @@ mod tests {
             ..ProfileMeasurement::default()
         };
         let profiles = [(1.0, None), (5.0, None), (20.0, lan_ms), (500.0, Some(wan_ms))].map(profile).into();
-        Measurement { stall_max_ms: 0.0, links: vec![LinkMeasurement { link: 0, profiles }] }
+        Measurement {
+            stall_max_ms: 0.0,
+            links: vec![LinkMeasurement { link: 0, profiles, timeouts: Vec::new() }],
+        }
     }
 
     #[test]

@@ -123,8 +123,8 @@ fn list(nodes: &[&str], segment: &Segment) -> String {
 
 /// Takes one cable for each pair of nodes, if there are so many.
 fn take_mesh(segments: &mut Vec<Segment>, nodes: usize) -> Option<WiredLink> {
-    let (mut ports, mut taken): (Vec<Vec<(String, Option<usize>)>>, BTreeSet<usize>) =
-        (vec![Vec::new(); nodes], BTreeSet::new());
+    let mut ports: Vec<Vec<(String, Option<usize>)>> = vec![Vec::new(); nodes];
+    let mut taken: BTreeSet<usize> = BTreeSet::new();
     for (one, other) in (0..nodes).flat_map(|one| (one + 1..nodes).map(move |other| (one, other))) {
         let index: usize = segments.iter().position(|segment| segment.keys().eq([&one, &other]))?;
         ports[one].push((segments[index][&one].clone(), Some(other)));
