@@ -116,7 +116,8 @@ const THINGS: [Thing; 3] = [
 ];
 
 /// What every test run needs. None of these packages has a server.
-const TEST_TOOLS: [Thing; 6] = [
+const TEST_TOOLS: [Thing; 7] = [
+    tool("tmux", "tests read the screens of `top` and `mon` through it", "tmux"),
     tool("e2fsprogs", "tests make disks fail with `mkfs.ext4` and `chattr`", "chattr"),
     tool("xfsprogs", "a test fills an XFS file system", "mkfs.xfs"),
     tool("procps", "tests find processes and set sysctls of the lab's nodes", "sysctl"),
@@ -130,7 +131,7 @@ const fn tool(name: &'static str, why: &'static str, program: &'static str) -> T
 }
 
 /// What tests of agents need beside these: the real agents, and what they look after.
-const AGENTS: [Thing; 17] = [
+const AGENTS: [Thing; 18] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
@@ -146,6 +147,7 @@ const AGENTS: [Thing; 17] = [
     agents("frr", "tests follow the page for BGP", "vtysh"),
     agents("kmod", "an OCF agent asks it for file systems", "modprobe"),
     agents("curl", "an OCF agent asks nginx with it", "curl"),
+    agents("chromium", "a test renders the benchmark's page", "chromium"),
     agents("python3", "a service that tests run", "python3"),
     Thing {
         name: "promtool",

@@ -88,8 +88,8 @@ fn unnoticed(ctx: &mut Ctx, datapath: &str) -> Result<()> {
         }
     }
     let page = fs::read_to_string(n1.root()?.join("run/bench.html"))?;
-    ensure!(page.matches("<svg").count() == 4 && page.contains("Peer n3"), "{page}");
-    let text = finish(spawn(&n1, "bench --peer n3 --link 1 --runs 2")?, 0)?;
+    ensure!(page.matches("<svg").count() == 5 && page.contains("Peer n3"), "{page}");
+    let text = finish(spawn(&n1, "bench --peer n3 --link hb1 --runs 2")?, 0)?;
     ensure!(
         text.contains("Peer reported as lost: p50 ") && text.contains('#') && !text.contains('\x1b'),
         "{text}"
@@ -125,6 +125,18 @@ fn killed_or_restarted(ctx: &mut Ctx) -> Result<()> {
     command.kill()?;
     command.wait()?;
     wait("the session ends", || Ok(!has_test_thread(&n1)?))?;
+    ctx.step("Ctrl-C keeps the result so far");
+    for (words, result) in
+        [("bench --profile lan --runs 100000", "Peer reported as lost"), ("tune --duration 1h", "TIMEOUT")]
+    {
+        let command = spawn(&n1, words)?;
+        wait("the session runs", || has_test_thread(&n1))?;
+        std::thread::sleep(Duration::from_secs(1));
+        crate::support::commands::shell(&n1, "pkill -INT -x ringbeat")?;
+        let text = String::from_utf8(command.wait_with_output()?.stdout)?;
+        ensure!(text.contains("Interrupted") && text.contains(result), "{text}");
+        wait("the session ends", || Ok(!has_test_thread(&n1)?))?;
+    }
     ctx.step("a graceful restart of the daemon");
     let command = endless()?;
     restart(&n1)?;
@@ -209,6 +221,9 @@ fn tune_counts_outages(ctx: &mut Ctx) -> Result<()> {
     let (fast, wan) = (1, 3);
     ensure!(alarms(fast, "node_alarms") >= 2 && alarms(fast, "link_alarms") > 2 * 2, "{report}");
     ensure!(alarms(wan, "link_alarms") == 0 && report["recommended"] == "wan", "{report}");
+    let between =
+        report["timeouts"].as_array().into_iter().flatten().find(|timing| timing["timeout_ms"] == 50.0);
+    ensure!(between.is_some_and(|timing| timing["node_alarms"].as_u64() >= Some(2)), "{report}");
     ctx.step("without the flag `metal` is left out, and a real timeout stops all but the slower profile");
     let command = spawn(&n1, "-o json tune --peer n2 --duration 2s")?;
     std::thread::sleep(Duration::from_millis(100));

@@ -78,6 +78,8 @@ fn moves(ctx: &mut Ctx) -> Result<()> {
         ["outage_ms", "return_outage_ms"].iter().all(|it| report["steps"][step][it].as_f64() > Some(0.0))
     };
     ensure!(is_timed(0) && is_timed(1) && runs_on(&lab.node("n1")?, "app")? == ["n2"], "{report}");
+    let probers = [0, 1].map(|step| report["steps"][step]["probe"]["node"].as_str());
+    ensure!(probers == [Some("n3"), Some("n1")], "each move is probed from the third node: {report}");
     let text = doctor_says(&lab, "with this configuration")?;
     ensure!(
         !text.contains("untested: the start") && run(&lab, "n1", "ringbeat config history")? == history,

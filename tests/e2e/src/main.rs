@@ -9,6 +9,7 @@ mod address;
 mod admin_operations;
 mod agent_environment;
 mod bench;
+mod bench_crash;
 mod bench_failover;
 mod bench_peers;
 mod beside_pacemaker;
@@ -16,6 +17,7 @@ mod blips;
 mod cabling;
 mod changes;
 mod cli;
+mod client_view;
 mod codes;
 mod corosync_conf;
 mod daemons;
@@ -78,6 +80,7 @@ mod ring_links;
 mod rings;
 mod routing;
 mod sandbox;
+mod screens;
 mod series;
 mod services;
 mod state;
@@ -315,7 +318,10 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         beside_pacemaker::TESTS,
         monitoring::TESTS,
         bench::TESTS,
+        bench_crash::TESTS,
         bench_failover::TESTS,
+        client_view::TESTS,
+        screens::TESTS,
         bench_peers::TESTS,
         timing::TESTS,
         docs::TESTS,

@@ -177,8 +177,8 @@ fn node_stops(ctx: &mut Ctx) -> Result<()> {
     for (environment, is_coloured) in [("", true), ("NO_COLOR=1", false)] {
         let terminal =
             Background::on_terminal(&lab, &n1, "terminal", &format!("{environment} ringbeat mon"))?;
-        wait("a page is drawn", || has(&terminal.text()?, &["\x1b[H", "Resources:", "\x1b[J"]))?;
-        ensure!(terminal.text()?.contains("\x1b[32m") == is_coloured, "{:?}", terminal.text()?);
+        wait("a page is drawn", || has(&terminal.text()?, &["\x1b[?1049h", "Resources:"]))?;
+        ensure!(terminal.text()?.contains("\x1b[38;5;2") == is_coloured, "{:?}", terminal.text()?);
     }
     drop((mon, json));
     lab.down()
@@ -405,7 +405,7 @@ fn top(ctx: &mut Ctx) -> Result<()> {
                  [ $before = $(stty -g) ] && echo restored";
     for (signal, ended) in [(None, "ended 0"), (Some("TERM"), "ended 143"), (Some("HUP"), "ended 129")] {
         let mut top = Background::on_terminal(&lab, &n1, "top", shell)?;
-        wait("it draws", || has(&top.text()?, &["\x1b[?1049h", "site/web", "JITTER", "█"]))?;
+        wait("it draws", || has(&top.text()?, &["\x1b[?1049h", "site/web", "MARGIN"]))?;
         match signal {
             None => top.child.stdin.as_mut().context("no standard input")?.write_all(b"\tjq")?,
             Some(signal) => drop(n1.output("sh", &["-c", &format!("kill -{signal} $(cat /run/top.pid)")])?),

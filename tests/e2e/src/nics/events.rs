@@ -82,7 +82,7 @@ impl TestBed<'_> {
 
     fn follow_doctor(&self) -> Result<()> {
         let (_, said) = command(&self.n1, &["-o", "json", "doctor"])?;
-        ensure!(said.contains("miimon 100") && said.contains("interval_us = 40000 and count = 5"), "{said}");
+        ensure!(said.contains("miimon 100") && said.contains("cluster timeout 200ms"), "{said}");
         for node in self.lab.nodes() {
             node.stop(PATIENCE)?;
             configure(&node, |text| text.replace("profile = \"lan\"", "interval_us = 40000\ncount = 5"))?;
