@@ -1,13 +1,14 @@
 //! Broadcast ARP requests (RFC 826).
 
 use std::fs;
-use std::io::{self, Read as _};
+use std::io::Read as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
 use rustix::event::PollFlags;
-use socket2::{Domain, SockAddr, SockAddrStorage, Socket, Type};
+use socket2::{Domain, SockAddr, Socket, Type};
 
+use crate::sys::{link_broadcast, own_mac};
 use crate::{ProbeError, Transport, denied, interface_index, source_for};
 
 const ETHERTYPE: u16 = 0x0806;
@@ -26,7 +27,7 @@ impl Arp {
         let routed = || on_link_interface(&fs::read_to_string("/proc/net/route").unwrap_or_default(), target);
         let name: String =
             interface.map(str::to_owned).or_else(routed).ok_or(ProbeError::NotOnLink(target.into()))?;
-        let broadcast: SockAddr = link_broadcast(interface_index(&name)?);
+        let broadcast: SockAddr = link_broadcast(interface_index(&name)?, ETHERTYPE);
         let socket = Socket::new(Domain::PACKET, Type::DGRAM, None).map_err(|error| denied(error, "ARP"))?;
         socket.set_nonblocking(true)?;
         socket.bind(&broadcast)?;
@@ -73,30 +74,6 @@ fn on_link_interface(routes: &str, target: Ipv4Addr) -> Option<String> {
         is_on_link.then(|| (mask.count_ones(), fields[0].to_owned()))
     });
     matching.rev().max_by_key(|(prefix, _)| *prefix).map(|(_, name)| name)
-}
-
-fn link_broadcast(ifindex: u32) -> SockAddr {
-    let mut storage = SockAddrStorage::zeroed();
-    // SAFETY: the storage is large enough for any address, and all that the length covers is initialised.
-    unsafe {
-        *storage.view_as::<libc::sockaddr_ll>() = libc::sockaddr_ll {
-            sll_family: libc::AF_PACKET as u16,
-            sll_protocol: ETHERTYPE.to_be(),
-            sll_ifindex: ifindex.cast_signed(),
-            sll_hatype: 0,
-            sll_pkttype: 0,
-            sll_halen: 6,
-            sll_addr: [0xff; 8],
-        };
-        SockAddr::new(storage, size_of::<libc::sockaddr_ll>() as u32)
-    }
-}
-
-fn own_mac(socket: &Socket) -> io::Result<[u8; 6]> {
-    let mut storage: SockAddrStorage = socket.local_addr()?.as_storage();
-    // SAFETY: the name of a packet socket is a `sockaddr_ll`, in storage that began as zeros.
-    let [mac @ .., _, _] = unsafe { storage.view_as::<libc::sockaddr_ll>().sll_addr };
-    Ok(mac)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 mod arp;
 mod gaps;
 mod ping;
+mod sys;
 mod tcp;
 
 use std::io;

@@ -13,7 +13,8 @@ const LINES_SOFT_MAX: usize = 500;
 const LINES_MAX: usize = 700;
 
 /// The rooms where `unsafe` is allowed, and why each needs it.
-const UNSAFE_ROOMS: [(&str, &str); 5] = [
+const UNSAFE_ROOMS: [(&str, &str); 6] = [
+    ("daemon/probe/src/sys/", "the addresses of packet sockets"),
     ("daemon/corosync/src/sys/", "memory that is shared with Corosync's clients"),
     ("ebpf/", "kernel programs read packets and maps through raw pointers"),
     ("daemon/src/sys/", "the daemon's system calls and shared map pages"),
