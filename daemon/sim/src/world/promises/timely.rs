@@ -209,8 +209,9 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
                 members,
                 has(Fence::Required) || has(Fence::None),
             ))
-            || Exemption::SilencedNode
-                .excuses(has(Fence::Required) && protects_absent_node(world, desired, members))
+            || Exemption::SilencedNode.excuses(
+                (has(Fence::Required) || has(Fence::None)) && protects_absent_node(world, desired, members),
+            )
             || has_blocked_ring(world, members)
     };
     (!sets().any(is_excused))
@@ -316,6 +317,7 @@ fn unstopped(world: &World, desired: &Desired, resource: &Resource) -> Option<Br
         let is_arriving: bool = resource.meta.allow_migrate == Some(true)
             && (!machine.starts.contains_key(&key) || has_lost_sender);
         Exemption::NoFencing.excuses(is_arriving)
+            || Exemption::SilencedNode.excuses(protects_absent_node(world, desired, !(1 << slot)))
             || Exemption::LostStore
                 .excuses(world.upper.machines[usize::from(slot)].record.history.head().is_none())
             || has_blocked_ring(world, network.heard[usize::from(slot)])
