@@ -104,3 +104,8 @@ pub struct Config {
     /// What is taken over.
     pub adopted: Option<Adopted>,
 }
+
+/// The slots of those that vote and hold nothing.
+pub(super) fn witnesses(nodes: &[NodeConfig]) -> u64 {
+    nodes.iter().filter(|node| node.witness).fold(0, |set, node| set | 1 << (node.slot & 63))
+}

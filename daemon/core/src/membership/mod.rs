@@ -49,6 +49,7 @@ use ringbeat_common::view::View;
 
 #[cfg(test)]
 use self::choice::bits;
+use self::config::witnesses;
 pub use self::config::{Adopted, Config, NodeConfig, ResourceConfig, Timing};
 use self::electorate::{Confirmation, Electorate};
 use self::joint::Change;
@@ -694,9 +695,4 @@ impl Membership {
         let doublings = if is_installed { self.yields.saturating_sub(1).min(YIELDS_MAX) } else { 0 };
         self.choice_since_ns + (self.config.timing.consensus_ns << doublings)
     }
-}
-
-/// The slots of those that vote and hold nothing.
-fn witnesses(nodes: &[NodeConfig]) -> u64 {
-    nodes.iter().filter(|node| node.witness).fold(0, |set, node| set | 1 << (node.slot & 63))
 }
