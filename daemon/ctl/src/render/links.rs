@@ -12,8 +12,9 @@ pub(crate) fn links(links: &[DetailedLinkReport], screen: Screen) -> String {
 }
 
 fn link_table(links: &[DetailedLinkReport], screen: Screen) -> Table {
+    let is_terminal: bool = screen.columns.is_some();
     // Scripts find the column by its released name.
-    let timeout: &str = if screen.columns.is_some() { "TIMEOUT_US" } else { "DEADLINE_US" };
+    let timeout: &str = if is_terminal { "TIMEOUT_US" } else { "DEADLINE_US" };
     let mut table = Table::new([
         Left("TYPE"),
         Right("LINK"),
@@ -35,21 +36,23 @@ fn link_table(links: &[DetailedLinkReport], screen: Screen) -> Table {
         Right("SEND_ERRORS"),
         Right("DROPS"),
         Left("NOTE"),
-    ])
-    .spare(&[
-        "IFINDEX",
-        "FORCED",
-        "PORT",
-        "COUNT",
-        "INTERVAL_US",
-        "LATE_P50_US",
-        "SKIPPED",
-        "LATE_MAX_US",
-        "PROFILE",
-        "ADDRESS",
-        "LATE_P99_US",
-        "TIMEOUT_US",
     ]);
+    if is_terminal {
+        table = table.spare(&[
+            "IFINDEX",
+            "FORCED",
+            "PORT",
+            "COUNT",
+            "INTERVAL_US",
+            "LATE_P50_US",
+            "SKIPPED",
+            "LATE_MAX_US",
+            "PROFILE",
+            "ADDRESS",
+            "LATE_P99_US",
+            "TIMEOUT_US",
+        ]);
+    }
     for link in links {
         let [late_p50, late_p99, late_max] = cells(&link.probe_lateness_us);
         table.push([

@@ -95,7 +95,8 @@ pub(super) fn matrix(nodes: u8) -> BTreeMap<String, NodeHearing> {
             (1, _, 2) if listener == nodes => Hearing::OneWay,
             _ => Hearing::Up,
         };
-        let round_trip_us = if link == 0 && matches!((listener, id), (1, 3) | (3, 1)) { 4100 } else { 40 + u32::from(id) };
+        let round_trip_us =
+            if link == 0 && matches!((listener, id), (1, 3) | (3, 1)) { 4100 } else { 40 + u32::from(id) };
         PeerHearing { id, state, round_trip_us, silence_us: 5200, loss_permille: 0 }
     };
     let link = |link: u8, listener: u8| LinkHearing {
