@@ -290,6 +290,12 @@ impl Cgroup {
         populated(&self.path)
     }
 
+    /// The processes in it, without those below.
+    pub(crate) fn pids(&self) -> Vec<i32> {
+        let text: String = fs::read_to_string(self.path.join("cgroup.procs")).unwrap_or_default();
+        text.lines().filter_map(|line| line.parse().ok()).collect()
+    }
+
     /// Ends all that is in it and below (SIGKILL), also what starts in this moment. It is to be removed then, and not used again:
     /// Linux 6.18 was seen to kill each process that is cloned into such a cgroup ever after.
     pub(crate) fn kill(&self) -> io::Result<()> {
@@ -346,6 +352,13 @@ pub(crate) fn started_at(pid: i32) -> Option<u64> {
     let mut fields = fields.split_whitespace();
     let state = fields.next()?;
     (!matches!(state, "Z" | "X")).then(|| fields.nth(18)?.parse().ok())?
+}
+
+/// None if the process has been reaped.
+pub(crate) fn parent_of(pid: i32) -> Option<i32> {
+    let bytes: Vec<u8> = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    // The fourth field; the second is the name.
+    String::from_utf8_lossy(&bytes).rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::agent::attributes::Slate;
 use crate::agent::secrets::Secrets;
 use crate::agent::systemd::UnitDeaths;
 use crate::agent::{self, Call, Refusal};
-use crate::home::Home;
+use crate::home::{Home, MONITOR_END};
 use crate::metadata::Metadata;
 use crate::order::{Action, Agent, Code, Order, Outcome, RESOURCE_NAME_MAX, Report};
 use crate::process::Exit;
@@ -57,6 +57,8 @@ pub(crate) struct Lane {
     home: Rc<Home>,
     /// Whoever holds it works on the resource.
     pub(crate) turn: Mutex<()>,
+    /// The recurring monitor that holds it runs early after an exit. Two would report one failure twice.
+    pub(crate) exit_watcher: Mutex<()>,
     /// Orders that wait for their turn or have it; monitors that repeat are none.
     ordered: watch::Sender<usize>,
     /// Those of them that interrupt a running monitor.
@@ -227,6 +229,7 @@ impl Desk {
                 resource: resource.to_owned(),
                 home: Rc::new(Home::new(resource, is_device, self.settings.cgroups.as_ref())),
                 turn: Mutex::new(()),
+                exit_watcher: Mutex::new(()),
                 ordered: watch::Sender::new(0),
                 interrupting: watch::Sender::new(0),
                 keeper: RefCell::new(None),
@@ -282,6 +285,17 @@ impl Desk {
         };
         outcome.ended_ns = (self.settings.clock)();
         outcome
+    }
+
+    /// The processes whose exit is a reason to run this monitor. A `service` has its keeper for that.
+    pub(crate) async fn main_processes(&self, lane: &Lane, order: &Order) -> Vec<i32> {
+        match &order.agent {
+            Agent::Ocf { .. } | Agent::Lsb(_) => lane.home.main_processes(),
+            Agent::Systemd(unit) => {
+                agent::systemd::main_pid(self.settings.bus.as_deref(), unit).await.into_iter().collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     async fn run_unit(
@@ -447,7 +461,8 @@ impl Desk {
             Ok(mut call) => {
                 call.add_environment(&variables);
                 call.command.log.iter_mut().for_each(|log| log.secrets = secrets.clone());
-                match lane.home.room(&format!("{}-{}", order.id, outcome.started_ns), order.is_gated) {
+                let end: &str = if matches!(order.action, Action::Monitor { .. }) { MONITOR_END } else { "" };
+                match lane.home.room(&format!("{}-{}{end}", order.id, outcome.started_ns), order.is_gated) {
                     Ok(cgroup) => Ok((run(&call.command, cgroup, order.timeout, recalled).await, call)),
                     Err(error) => Err((Code::Generic, error.to_string())),
                 }

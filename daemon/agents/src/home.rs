@@ -3,16 +3,22 @@
 //! It has one of them at a time, by what is ordered. If that changes while it runs, it is found where it is, and starts
 //! anew where it belongs.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::cgroup::{Cgroup, KILL_PATIENCE, Tree, populated};
+use crate::cgroup::{Cgroup, KILL_PATIENCE, Tree, parent_of, populated};
 use crate::orphans::Orphans;
 use crate::run::AT_WORK;
 use crate::service::rivals::CheckRivals;
+
+/// The name of the cgroup of a monitor's run ends in this.
+pub(crate) const MONITOR_END: &str = "-monitor";
+/// Main processes are looked for among so many. A database may have thousands of workers.
+const SCANNED_MAX: usize = 256;
 
 /// One resource's.
 pub(crate) struct Home {
@@ -121,6 +127,17 @@ impl Home {
     /// Whether a process is in the cgroups of this name.
     pub(crate) fn has_processes(&self, name: &str) -> bool {
         self.places.iter().flat_map(Places::all).any(|path| populated(&path.join(name)))
+    }
+
+    /// The processes that an agent has left running, without their descendants. What a monitor has left is no part of the service.
+    pub(crate) fn main_processes(&self) -> Vec<i32> {
+        let runs = self.places.iter().flat_map(Places::all).flat_map(|path| Cgroup::children(path));
+        let is_monitor = |run: &Cgroup| run.path().to_str().is_some_and(|path| path.ends_with(MONITOR_END));
+        let pids: Vec<i32> = runs.filter(|run| !is_monitor(run)).flat_map(|run| run.pids()).collect();
+        let all: BTreeSet<i32> = pids.iter().copied().collect();
+        // The kernel lists a cgroup's processes in the order in which they have joined it.
+        let oldest = pids.into_iter().take(SCANNED_MAX);
+        oldest.filter(|pid| parent_of(*pid).is_some_and(|parent| !all.contains(&parent))).collect()
     }
 
     /// Whether no process of the resource is left.

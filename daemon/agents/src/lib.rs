@@ -21,6 +21,7 @@ mod cgroup;
 mod check;
 mod checksum;
 mod dispatch;
+mod exit_watch;
 mod foreign;
 mod home;
 mod kill_fallback;

@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
 
 use crate::dispatch::{Desk, Lane, Recall};
+use crate::exit_watch::ExitWatch;
 use crate::order::{Agent, Code, Every, Order, Outcome};
 
 /// A failure that lasts is told again after this time.
@@ -16,6 +18,7 @@ const INTERVAL_LEAST: Duration = Duration::from_millis(1);
 /// Runs until it is called off, which is told.
 pub(crate) async fn repeat(desk: &Desk, lane: &Lane, order: Order, every: Every, recall: &Recall) {
     let mut judge = Judge::new(every.failures);
+    let (mut exits, mut watcher): (ExitWatch, Option<MutexGuard<'_, ()>>) = (ExitWatch::default(), None);
     loop {
         tokio::select! {
             biased;
@@ -38,6 +41,7 @@ pub(crate) async fn repeat(desk: &Desk, lane: &Lane, order: Order, every: Every,
                 () = lane.interrupted() => {}
             }
         };
+        exits.before_monitor(desk.main_processes(lane, &order).await);
         let outcome = desk.carry_out(lane, &order, disturbed).await;
         drop(turn);
         if outcome.code == Code::Cancelled {
@@ -46,13 +50,36 @@ pub(crate) async fn repeat(desk: &Desk, lane: &Lane, order: Order, every: Every,
         if let Some(news) = judge.news(outcome, Instant::now()) {
             desk.teller.outcome(news);
         }
+        if judge.has_failed() {
+            exits.restart(Vec::new());
+        }
+        let early = async {
+            if watcher.is_none() {
+                watcher = Some(lane.exit_watcher.lock().await);
+            }
+            unexpected_exit(desk, lane, &order, &mut exits).await;
+        };
         tokio::select! {
             biased;
             () = recall.called() => break,
             () = sleep(every.interval.max(INTERVAL_LEAST)) => {}
+            () = early => {}
         }
     }
     desk.teller.outcome(desk.cancelled(&order));
+}
+
+/// Waits for an exit that no action of the cluster has caused. A reload, a demotion or a migration may end processes.
+async fn unexpected_exit(desk: &Desk, lane: &Lane, order: &Order, exits: &mut ExitWatch) {
+    loop {
+        tokio::select! {
+            biased;
+            () = lane.interrupted() => {}
+            () = exits.due() => return,
+        }
+        lane.idle().await;
+        exits.restart(desk.main_processes(lane, order).await);
+    }
 }
 
 /// Tells news from repetition.
@@ -66,6 +93,11 @@ struct Judge {
 impl Judge {
     fn new(failures_needed: u32) -> Self {
         Self { failures_needed: failures_needed.max(1), failures: 0, told: None, told_at: None }
+    }
+
+    /// Whether the last outcome was a failure that counts.
+    const fn has_failed(&self) -> bool {
+        self.failures >= self.failures_needed
     }
 
     /// The outcome, if it is worth telling.

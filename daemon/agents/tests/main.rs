@@ -3,6 +3,7 @@
 mod checks;
 mod common;
 mod environment;
+mod exits;
 mod fence;
 mod fence_metadata;
 mod ocf;

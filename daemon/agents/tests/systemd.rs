@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::common::{MONITOR, Stand, is_root, skip, stand, until};
-use ringbeat_agents::{Action, Agent, Code, Order};
+use ringbeat_agents::{Action, Agent, Code, Every, Order};
 use zbus::zvariant::{ObjectPath, OwnedObjectPath};
 use zbus::{connection, interface};
 
@@ -98,6 +98,17 @@ impl PlayedUnit {
     }
 }
 
+/// The main process of the unit `web`.
+struct PlayedService(u32);
+
+#[interface(name = "org.freedesktop.systemd1.Service")]
+impl PlayedService {
+    #[zbus(property, name = "MainPID")]
+    fn main_pid(&self) -> u32 {
+        self.0
+    }
+}
+
 /// A bus, until it is dropped.
 struct Bus(Child);
 
@@ -156,8 +167,10 @@ fn units_start_and_stop_by_jobs() {
         .expect("a runtime");
     let address = format!("unix:path={}", stand.path("bus").display());
     let played = Played { units: Arc::clone(&units), questions: Mutex::new(0) };
+    let mut main = Command::new("sleep").arg("60").spawn().expect("it is there");
     let _systemd = runtime.block_on(async {
         let mut builder = connection::Builder::address(address.as_str()).expect("an address");
+        builder = builder.serve_at(path_of("web.service"), PlayedService(main.id())).expect("a place");
         builder = builder.name("org.freedesktop.systemd1").expect("a name");
         builder = builder.serve_at("/org/freedesktop/systemd1", played).expect("a place");
         for name in ["web.service", "broken.service", "slow.service", "revived.service", "none.service"] {
@@ -172,6 +185,15 @@ fn units_start_and_stop_by_jobs() {
     assert_eq!(stand.act("web", MONITOR, &web).code, Code::NotRunning);
     stand.must("web", Action::Start, &web);
     stand.must("web", MONITOR, &web);
+    let every = Some(Every { interval: Duration::from_secs(3600), failures: 1 });
+    let recurring = Order { every, ..stand.new_order("web", MONITOR, web.clone()) };
+    let recurring_id = recurring.id;
+    stand.agents.order(recurring);
+    assert_eq!(stand.outcome(recurring_id).code, Code::Success);
+    units.lock().expect("nobody panics").insert("web.service".to_owned(), "inactive");
+    main.kill().expect("it runs");
+    main.wait().expect("a child");
+    assert_eq!(stand.outcome(recurring_id).code, Code::NotRunning, "the exit runs the monitor");
     stand.must("web", Action::Stop, &web);
     assert_eq!(stand.act("web", MONITOR, &web).code, Code::NotRunning);
     assert_eq!(

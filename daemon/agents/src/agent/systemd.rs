@@ -52,6 +52,9 @@ const ASK_LAST: Duration = Duration::from_millis(100);
 /// The longest wait for systemd to read a change of drop-ins. It continues without the daemon.
 const RELOAD_WAIT: Duration = Duration::from_secs(10);
 
+/// A monitor waits no longer for the main process, which only lets it run early.
+const MAIN_PID_WAIT: Duration = Duration::from_secs(1);
+
 /// Errors by which systemd refuses to queue a job.
 const NO_JOB: [&str; 4] = [
     "org.freedesktop.DBus.Error.AccessDenied",
@@ -107,6 +110,17 @@ pub(crate) async fn act(
         }
         pause = (pause * 2).min(ASK_LAST);
     }
+}
+
+/// The main process of a service, if it has one and systemd answers.
+pub(crate) async fn main_pid(bus: Option<&str>, unit: &str) -> Option<i32> {
+    let ask = async {
+        let systemd: Systemd = Systemd::open(bus).await.ok()?;
+        let path: OwnedObjectPath = systemd.ask(ROOT, MANAGER, "LoadUnit", &full_name(unit)).await.ok()?;
+        systemd.get::<u32>(&path, SERVICE, "MainPID").await.ok()
+    };
+    let pid: u32 = tokio::time::timeout(MAIN_PID_WAIT, ask).await.ok()??;
+    i32::try_from(pid).ok().filter(|pid| *pid != 0)
 }
 
 fn full_name(unit: &str) -> String {
