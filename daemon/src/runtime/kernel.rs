@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ringbeat_common::event::Event;
+use ringbeat_common::frame::flags::RELEASED;
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, cell};
 use ringbeat_common::watch::state;
@@ -31,6 +32,8 @@ pub struct KernelPort {
     set: Arc<LinkSet>,
     /// The slots that get probes.
     targets: u64,
+    /// Whether the frames say that this node has given up its lease.
+    has_released: bool,
     /// The state words as the detector knows them.
     known: Vec<u64>,
     pub(super) addresses: AddressTable,
@@ -47,6 +50,7 @@ impl KernelPort {
             book,
             set,
             targets: 0,
+            has_released: false,
             known: vec![0; SLOTS_MAX],
             addresses: AddressTable::default(),
         }
@@ -203,6 +207,12 @@ impl Kernel for KernelPort {
 
     fn say(&mut self, heard: u64, flags: u8) {
         self.plane.say(heard, flags);
+        let is_released: bool = flags & RELEASED != 0;
+        // The successor waits for this flag, and the next regular heartbeat may be 400 ms away.
+        if is_released && !self.has_released {
+            self.set.announce();
+        }
+        self.has_released = is_released;
     }
 
     fn hand_over(&mut self, until_ns: u64) {

@@ -52,6 +52,7 @@ mod libraries;
 mod lifecycle;
 mod links;
 mod locks;
+mod long_timeouts;
 mod memory;
 mod mistakes;
 mod monitoring;
@@ -321,6 +322,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         bench_crash::TESTS,
         bench_failover::TESTS,
         client_view::TESTS,
+        long_timeouts::TESTS,
         screens::TESTS,
         bench_peers::TESTS,
         timing::TESTS,
