@@ -13,7 +13,10 @@ use ringbeat_probe::{ProbeMethod, ProbeTarget, Prober, source_for};
 
 use crate::address::announcement;
 use crate::sys::clock::boot_ns;
+use crate::sys::realtime::Courtesy;
 
+/// Below the cluster's own threads. A probe that waits for a core on a busy node would report that wait as an outage.
+const PRIORITY: i32 = 40;
 /// The probe of a command that was killed ends after this time.
 const PROBE_LIFE_NS: u64 = 180_000_000_000;
 /// The probe's thread publishes its results this often.
@@ -40,7 +43,7 @@ struct RunningProbe {
 }
 
 impl RunningProbe {
-    fn start(target: &ProbeTarget) -> Result<Arc<Self>, String> {
+    fn start(target: &ProbeTarget, is_realtime: bool) -> Result<Arc<Self>, String> {
         if target.method == ProbeMethod::Ping
             && source_for(target.address).is_ok_and(|own| own == target.address)
         {
@@ -50,8 +53,10 @@ impl RunningProbe {
         let probe = Arc::new(Self { until_ns: AtomicU64::new(boot_ns() + PROBE_LIFE_NS), ..Self::default() });
         let shared: Arc<Self> = Arc::clone(&probe);
         let run = move || {
+            let mut courtesy: Courtesy = Courtesy::enter(is_realtime.then_some(PRIORITY));
             while boot_ns() < shared.until_ns.load(Ordering::Relaxed) {
                 prober.run_for(TURN.as_nanos() as u64);
+                courtesy.look(boot_ns());
                 let mut results = shared.results();
                 results.answered_ns = prober.meter.answered_ns;
                 for gap in prober.meter.take_gaps() {
@@ -91,6 +96,7 @@ impl BenchmarkPart {
         &mut self,
         address: Option<IpAddr>,
         order: Option<ProbeOrder>,
+        is_realtime: bool,
     ) -> Option<Result<(), String>> {
         self.armed_ns = boot_ns();
         if let Some(address) = address {
@@ -106,7 +112,7 @@ impl BenchmarkPart {
             probe.until_ns.store(0, Ordering::Relaxed);
         }
         let target: ProbeTarget = target?;
-        Some(RunningProbe::start(&target).and_then(|probe| {
+        Some(RunningProbe::start(&target, is_realtime).and_then(|probe| {
             let is_answered: bool = probe.is_answered();
             self.probe = Some(probe);
             if is_answered { Ok(()) } else { Err("it gets no answer".to_owned()) }

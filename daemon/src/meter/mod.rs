@@ -148,7 +148,8 @@ impl MeterThread {
             }
             MeasureRequest::Host => json(&host::facts(&config)?),
             MeasureRequest::Arm { address, probe } => {
-                json(&self.benchmark.arm(address, probe.filter(|order| order.node == config.own().name()))?)
+                let own_probe = probe.filter(|order| order.node == config.own().name());
+                json(&self.benchmark.arm(address, own_probe, config.cluster().realtime())?)
             }
             MeasureRequest::Stamps { silenced } => json(&self.benchmark.stamps(
                 &config,
