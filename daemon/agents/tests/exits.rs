@@ -35,11 +35,11 @@ fn started() -> Option<Stand> {
 }
 
 fn kill(stand: &Stand, process: &str) {
-    must(&format!("kill -9 {}", fs::read_to_string(stand.path(process)).unwrap().trim()));
+    must(&format!("kill -9 {}", fs::read_to_string(stand.path(process)).expect("a pid file").trim()));
 }
 
 fn monitors(stand: &Stand) -> usize {
-    fs::read_to_string(stand.path("monitors")).unwrap().lines().count()
+    fs::read_to_string(stand.path("monitors")).expect("a monitor has run").lines().count()
 }
 
 #[test]
