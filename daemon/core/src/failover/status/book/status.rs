@@ -45,11 +45,16 @@ impl Book {
                     && is_other
                     && catalogue.resource(&key.resource).is_some()
             };
+            // A new resource may be a removed one under another name, and no lease ends that.
+            let has_unleased_orphan: bool = node.records.iter().any(|(key, record)| {
+                record.is_active() && record.is_unleased && catalogue.resource(&key.resource).is_none()
+            });
             // A node that shuts down is probed first. What it leaves running makes nothing else on it unknown.
             let has_left_probed: bool = state == NodeState::Unclean
                 && traits.is_released
                 && traits.searched != 0
                 && !node.is_blank()
+                && !has_unleased_orphan
                 && self.mutation != Mutation::LeaverUnknown;
             let is_stale = |key: &Key, it: &Record| {
                 needs_probe((&peer.name, node), key, it, catalogue)
