@@ -52,6 +52,9 @@ pub const MEMBERSHIP_STEPS: u32 = 4_000;
 pub const SETTLE_INTERVALS: u64 = 2;
 /// Intervals for which a choice waits for agreement, before it yields to what others have announced.
 pub const YIELD_INTERVALS: u64 = 3;
+/// The least time for which a node waits for a member to miss the same peer, before it forms a minority, in ns. A stall of that
+/// member's machine adds to its timeout.
+pub const SLOWER_PEER_WAIT_NS: u64 = 250_000_000;
 /// So often the time doubles after which a view that was yielded to, and installed, is thought of again.
 pub const YIELDS_MAX: u32 = 4;
 /// Epochs are on disk for so many views ahead; asked for anew when half of them are used.

@@ -387,6 +387,8 @@ pub enum Mutation {
     ArmingForgotten,
     /// A joining node with more votes at once expels a member that it has not met yet.
     NewcomerDisplaces,
+    /// The first node that misses a peer forms a minority, if the other members miss it a few intervals later.
+    SlowerPeerUnawaited,
     /// A node that a benchmark silences has only the configured grace period.
     SilenceUnprotected,
     /// Its watchdog is not fed without a lease.

@@ -8,7 +8,7 @@ use ringbeat_common::view::View;
 use super::choice::{Known, bits};
 use super::row::Row;
 use super::{Announcement, Membership, NOBODY, Output, Owners};
-use crate::limits::{CEILING_AHEAD, NEWCOMER_WAIT_NS};
+use crate::limits::{CEILING_AHEAD, NEWCOMER_WAIT_NS, SLOWER_PEER_WAIT_NS};
 use crate::mutation::Mutation;
 use crate::quorum;
 
@@ -142,8 +142,9 @@ impl Membership {
         self.announce(Announcement { view, owners });
     }
 
-    /// Whether this node would leave its view for a minority, only because a peer has yet to miss the same node. A long timeout
-    /// ends at different times on each node, and DLM takes even a brief split for fatal. The wait ends once that peer moves on.
+    /// Whether this node would leave its view for a minority, only because a peer has yet to miss the same node. A timeout ends
+    /// at different times on each node. Even a brief split drops the prepared takeover, makes the lost node's resources wait
+    /// as after an outage of the whole network, and is fatal to DLM. The wait ends once that peer moves on.
     /// A peer in a graceful restart cannot move on before that ends, and its kernel keeps the lease of the view up meanwhile.
     fn awaits_slower_peer(&self, now_ns: u64) -> bool {
         let (view, heard) = (self.installed.view, self.own_row().heard);
@@ -154,7 +155,9 @@ impl Membership {
                 && row.hears(self.config.own)
                 && row.heard & view.members & !heard != 0
         };
-        let is_early = now_ns < self.choice_since_ns + self.ring_check.blip_timeout_ns / 4;
+        let wait_ns: u64 = SLOWER_PEER_WAIT_NS.max(self.ring_check.blip_timeout_ns / 4);
+        let is_early: bool =
+            now_ns < self.choice_since_ns + wait_ns && self.mutation != Mutation::SlowerPeerUnawaited;
         let awaited = if is_early {
             heard
         } else if self.mutation == Mutation::RestartUnawaited {

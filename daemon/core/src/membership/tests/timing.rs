@@ -104,3 +104,27 @@ fn survivors_stay_together_when_a_long_timeout_ends_at_different_times() {
         assert!(!views.is_empty() && views.iter().all(|members| *members == rest), "{views:?}");
     }
 }
+
+#[test]
+fn the_first_to_miss_a_crashed_node_waits_for_the_others() {
+    let views_of_first = |mutation: Mutation, lag_ms: u64| {
+        let mut cluster = Cluster::new(3, 1);
+        cluster.mutation = mutation;
+        cluster.boot(0, 3, 2, 0, |config| config.resources = vec![ResourceConfig { failback: false }]);
+        cluster.up();
+        cluster.run(200);
+        cluster.installed.clear();
+        cluster.machines.remove(&1);
+        cluster.give(0, Input::Row { heard: 0b101 });
+        cluster.run(lag_ms);
+        cluster.look();
+        cluster.run(20);
+        let own = cluster.installed.iter().filter(|(slot, _)| *slot == 0);
+        let mut views: Vec<u64> = own.map(|(_, installed)| installed.view.members).collect();
+        views.dedup();
+        views
+    };
+    assert_eq!(views_of_first(Mutation::None, 200), [0b101]);
+    assert_eq!(views_of_first(Mutation::None, 400), [0b001, 0b101], "the wait has an end");
+    assert_eq!(views_of_first(Mutation::SlowerPeerUnawaited, 20), [0b001, 0b101]);
+}
