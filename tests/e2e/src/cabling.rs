@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use ringbeat_admin::ports::HostPorts;
 use ringbeat_lab::{Lab, LabSpec};
 
 use crate::{
@@ -100,6 +101,12 @@ fn mesh(ctx: &mut Ctx) -> Result<()> {
     for (one, other) in [("n1", "n2"), ("n2", "n3"), ("n1", "n3")] {
         cable(&lab.node(one)?, &lab.node(other)?)?;
     }
+    ctx.step("the kernel's own IPv6 packets do not make a port used");
+    let chatter = "echo 1 >/proc/sys/net/ipv6/conf/to-n1/disable_ipv6; echo 0 >/proc/sys/net/ipv6/conf/to-n1/disable_ipv6";
+    let script =
+        format!("(for _ in $(seq 20); do {chatter}; sleep 0.05; done) & ringbeatd --list-ports; wait");
+    let listed: HostPorts = serde_json::from_str(&output(&lab.node("n2")?, &script)?)?;
+    ensure!(listed.port("to-n1").is_some_and(|port| port.is_unused), "{listed:?}");
     cluster(&lab, &format!("{SETUP} --yes"), 0, "link 0: unused ports on a mesh of direct cables")?;
     let n1 = lab.node("n1")?;
     ensure!(link(&n1, 0)?.interface == "to-n2,to-n3", "{:?}", link(&n1, 0)?);

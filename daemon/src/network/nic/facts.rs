@@ -14,7 +14,7 @@ use crate::carrier::{self, NO_CARRIER};
 use crate::netlink::{Ethtool, Netlink, NetlinkError};
 use crate::sys::socket::{interface_bus, interface_driver};
 
-/// A port that sends more than so many packets in this time has a user. IPv6 and LLDP send fewer.
+/// A port that sends more than so many packets in this time has a user. LLDP sends fewer.
 const TRAFFIC_WATCH: Duration = Duration::from_millis(250);
 const QUIET_PACKETS_MAX: u64 = 2;
 
@@ -84,12 +84,21 @@ fn exclude_senders(ports: &mut [PortFacts]) {
     if watched.is_empty() {
         return;
     }
-    let sent = |port: &PortFacts| carrier::sent_packets(&port.name).unwrap_or(0);
+    let sent = |port: &PortFacts| {
+        let all: u64 = carrier::sent_packets(&port.name).unwrap_or(0);
+        all.saturating_sub(sent_icmpv6(&port.name).unwrap_or(0))
+    };
     let before: Vec<u64> = watched.iter().map(|port| sent(port)).collect();
     std::thread::sleep(TRAFFIC_WATCH);
     for (port, before) in watched.iter_mut().zip(before) {
         port.is_unused = sent(port).saturating_sub(before) <= QUIET_PACKETS_MAX;
     }
+}
+
+/// The kernel sends a burst of these when a port gets its carrier: duplicate address detection, MLD and router solicitations.
+fn sent_icmpv6(interface: &str) -> Option<u64> {
+    let table: String = fs::read_to_string(format!("/proc/thread-self/net/dev_snmp6/{interface}")).ok()?;
+    table.lines().find_map(|line| line.strip_prefix("Icmp6OutMsgs"))?.trim().parse().ok()
 }
 
 /// Which interfaces are copper ports. Each is asked once, because that may wait for its firmware.
