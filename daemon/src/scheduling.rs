@@ -18,7 +18,7 @@ pub(crate) fn prepare(config: &Config) -> Realtime {
         return Realtime { probe: off.clone(), memory: off, granted: false };
     }
     let memory = match realtime::lock_memory() {
-        Ok(()) => format!("locked, {} MiB at most", realtime::LOCKED_MAX >> 20),
+        Ok(()) => format!("locked, up to {} MiB of data", realtime::LOCKED_MAX >> 20),
         Err(error) => format!("not locked: {error}"),
     };
     if let Err(error) = realtime::set_budget() {

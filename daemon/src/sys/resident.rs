@@ -109,10 +109,9 @@ pub fn resident_kib() -> u64 {
     field("VmRSS:")
 }
 
-/// The same without the memory that is shared with Corosync's clients, which is never locked.
+/// The part of it that can grow, in KiB. The program's files have a fixed size, and memory shared with Corosync's clients is never locked.
 pub fn lockable_kib() -> u64 {
-    let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    field_in(&text, "VmRSS:").saturating_sub(field_in(&text, "RssShmem:"))
+    field("RssAnon:")
 }
 
 fn field(name: &str) -> u64 {
