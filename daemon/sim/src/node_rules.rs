@@ -23,8 +23,15 @@ fn unknown_promises_are_awaited_for_the_longest_possible_lease() {
 fn a_gate_that_was_opened_in_another_view_is_ignored() {
     let peers = [(0, Peer { name: "n0".into(), votes: 1, is_witness: false })].into();
     let roster = Roster { peers, ..Roster::default() };
-    let config =
-        Config { own: 0, roster, next: None, actions_max: 1, witness_entries_max: None, has_sysrq: false };
+    let config = Config {
+        own: 0,
+        roster,
+        next: None,
+        actions_max: 1,
+        witness_entries_max: None,
+        has_sysrq: false,
+        serves_corosync: false,
+    };
     let mut controller = Controller::new(config, Mutation::None);
     let view = |epoch| View::new(epoch, 0, 1, 5000, 1);
     let status = ViewStatus { quorate: Some(true), is_silent: true, ..ViewStatus::default() };

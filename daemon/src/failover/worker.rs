@@ -109,6 +109,7 @@ impl Worker {
             actions_max: actions_max as u32,
             witness_entries_max: own.witness().then_some(WITNESS_ENTRIES_MAX),
             has_sysrq: sysrq.is_some(),
+            serves_corosync: config.corosync().is_some(),
         };
         let mut worker = Self {
             node: FailoverNode::new(

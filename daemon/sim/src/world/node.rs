@@ -390,6 +390,7 @@ impl World {
             actions_max: 4,
             witness_entries_max: is_witness.then_some(story.witness_entries_max),
             has_sysrq: false,
+            serves_corosync: false,
         };
         let failover = FailoverNode::new(controller, NodeBuild::new("0.0.0", "simulated"), self.mutation);
         let has_table = matches!(found, Found::Pins | Found::Handover);

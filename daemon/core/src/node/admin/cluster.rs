@@ -58,6 +58,7 @@ pub(crate) struct ClusterFacts<'a> {
     pub(crate) store: StoreCondition,
     pub(crate) is_witness: bool,
     pub(crate) is_leaving: bool,
+    pub(crate) serves_corosync: bool,
     pub(crate) now_ns: u64,
     pub(crate) wall_ms: u64,
 }

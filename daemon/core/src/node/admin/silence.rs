@@ -129,7 +129,9 @@ pub(super) fn check(operation: &StoredOperation, facts: &ClusterFacts<'_>) -> Re
     let OperationKind::Silence(length_ms) = operation.kind else { return Ok(()) };
     let (member, silent) = (facts.machine.member(), super::drill::slots_of(operation, facts));
     let least_ms: u64 = (2 * facts.timeout_ns).div_ceil(MS);
-    let why: String = if member.votes_of(facts.nodes & !silent) * 2 <= member.votes_of(facts.nodes) {
+    let why: String = if facts.serves_corosync {
+        "this cluster serves Corosync's clients, and Pacemaker or DLM would fence the silent node".to_owned()
+    } else if member.votes_of(facts.nodes & !silent) * 2 <= member.votes_of(facts.nodes) {
         "the other nodes have no majority, so only fencing could take over; add a witness".to_owned()
     } else if u64::from(length_ms) < least_ms || length_ms > SILENCE_MAX_MS {
         format!("a silence lasts from {least_ms} ms, which is two timeouts, to {SILENCE_MAX_MS} ms")
@@ -202,7 +204,7 @@ impl SilenceWatch {
             let signal = NodeSignal::Silence { id, stage };
             member.others_signals(SignalKind::Silence).filter(|other| *other == signal).count()
         };
-        let may_promise: bool = is_in_force && !run.is_overdue;
+        let may_promise: bool = is_in_force && !run.is_overdue && !facts.serves_corosync;
         let is_whole: bool = facts.members == facts.nodes && member.has_all_reports() && !facts.is_leaving;
         let calm_ns: u64 = facts.view_ns + CALM_NS;
         run.next_ns = None;

@@ -47,6 +47,8 @@ pub struct Config {
     pub witness_entries_max: Option<usize>,
     /// This node can reset its machine at once, without waiting for the watchdog.
     pub has_sysrq: bool,
+    /// It serves Corosync's libraries, so another resource manager may act on its views.
+    pub serves_corosync: bool,
 }
 
 /// What the thread is to do.

@@ -66,6 +66,7 @@ impl Controller {
             store: self.store,
             is_witness: self.is_witness(),
             is_leaving: self.is_leaving(),
+            serves_corosync: self.config.serves_corosync,
             now_ns: self.now_ns,
             wall_ms: self.wall_ms(),
         }
