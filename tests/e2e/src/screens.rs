@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_admin::measure::{Hearing, MeasureRequest, NodeHearing};
+use ringbeat_control::DatapathHook;
 use ringbeat_lab::{Cut, Direction, Lab, LabSpec, Node, bench::failover::services::apply, web::ADDRESS};
 
 use crate::{
     ALL, Ctx, Test,
     support::{
         commands::{output, shell},
-        expect::{all_up, client, wait},
+        expect::{all_up, client, detailed_link, wait},
         resources::{LONG, runs_on},
     },
 };
@@ -69,6 +70,8 @@ fn start(ctx: &Ctx, datapath: &str) -> Result<Lab> {
 
 fn faults(ctx: &mut Ctx, datapath: &str) -> Result<()> {
     let lab = start(ctx, datapath)?;
+    let hook = detailed_link(&lab.node("n1")?, 0)?.hook();
+    ensure!((hook == DatapathHook::Socket) == (datapath == "socket"), "{hook:?}");
     ctx.step("a near miss is there when the screen opens");
     let recorded = MeasureRequest::Links { is_local: true };
     wait("n1 records its links", || {

@@ -20,7 +20,7 @@ Nodes: each line shows how that node hears the others
   .  52us    fine; the median round trip
   l  loss    it loses 1 % of its heartbeats or more
   s  slow    the round trip is a quarter of the timeout, or far above others
-  m  margin  in the last 10 s, a silence took three quarters of the timeout
+  m  margin  a recent silence took 3/4 of the timeout      M  missed  all of it
   <  1-WAY   heartbeats arrive, but the other node does not hear this one
   X  DOWN    no heartbeat arrives          ?  this node has not reported
 

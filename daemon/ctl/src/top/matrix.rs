@@ -31,6 +31,8 @@ enum Grade {
     Lossy,
     Tight,
     Slow,
+    /// It is heard again after a timeout.
+    Missed,
     OneWay,
     Down,
 }
@@ -46,7 +48,7 @@ impl Cell {
         match self.grade {
             Grade::Absent | Grade::Own | Grade::Unreported => Tone::Plain,
             Grade::Fine => Tone::Good,
-            Grade::Lossy | Grade::Tight | Grade::Slow => Tone::Warning,
+            Grade::Lossy | Grade::Tight | Grade::Slow | Grade::Missed => Tone::Warning,
             Grade::OneWay | Grade::Down => Tone::Bad,
         }
     }
@@ -60,6 +62,7 @@ impl Cell {
             Grade::Lossy => "l",
             Grade::Tight => "m",
             Grade::Slow => "s",
+            Grade::Missed => "M",
             Grade::OneWay => "<",
             Grade::Down => "X",
         }
@@ -72,6 +75,7 @@ impl Cell {
             Grade::Own => "-".to_owned(),
             Grade::Lossy => "loss".to_owned(),
             Grade::Tight => "margin".to_owned(),
+            Grade::Missed => "missed".to_owned(),
             Grade::OneWay => "1-WAY".to_owned(),
             Grade::Down => "DOWN".to_owned(),
             _ => self.symbol().to_owned(),
@@ -91,6 +95,7 @@ fn grade(peer: &PeerHearing, link: &LinkHearing, usual_us: u32) -> Grade {
     match peer.state {
         Hearing::Down => Grade::Down,
         Hearing::OneWay => Grade::OneWay,
+        Hearing::Up if u64::from(peer.silence_us) >= link.timeout_us => Grade::Missed,
         Hearing::Up if is_far_slower || u64::from(peer.round_trip_us) * 4 >= link.timeout_us => Grade::Slow,
         Hearing::Up if u64::from(peer.silence_us) * 4 >= link.timeout_us * 3 => Grade::Tight,
         Hearing::Up if peer.loss_permille >= LOSSY_PERMILLE => Grade::Lossy,
@@ -162,6 +167,7 @@ impl<'a> Matrix<'a> {
                     (Grade::Slow, _) => {
                         format!("{one} - {other} is slow: {}", short_time(cell.round_trip_us.into()))
                     }
+                    (Grade::Missed, _) => format!("{one} - {other} timed out just now"),
                     (Grade::Tight, _) => format!("{one} - {other} has little margin"),
                     (Grade::Lossy, _) => format!("{one} - {other} loses heartbeats"),
                     _ => continue,
@@ -227,17 +233,29 @@ pub(super) fn pane(model: &TopModel, width: usize) -> PaneContent {
         Form::Words => "Nodes, and whom each hears".to_owned(),
         _ => format!("Nodes, and whom each hears on {shown}"),
     };
-    let mut foot: Row =
-        Row::of(if faults.len() > 2 { format!("{} faults: ", faults.len()) } else { String::new() });
-    for (position, (cell, _, text)) in faults.iter().take(width / 20).enumerate() {
-        foot = foot.plain(if position == 0 { "" } else { "; " }).toned(cell.tone(), text);
-    }
     PaneContent {
         title,
         head: head(&matrix, form, &titles, label),
         entries: nodes.iter().enumerate().map(entry).collect(),
-        foot: if faults.is_empty() { Vec::new() } else { vec![foot] },
+        foot: if faults.is_empty() { Vec::new() } else { vec![fault_line(&faults, width)] },
     }
+}
+
+/// The first fault and as many more as fit, with the number of all if any is left out.
+fn fault_line(faults: &[(Cell, [usize; 2], String)], width: usize) -> Row {
+    let head = |shown: usize| {
+        if shown < faults.len() { format!("{} faults: ", faults.len()) } else { String::new() }
+    };
+    let fits = |shown: &usize| {
+        let texts: usize = faults[..*shown].iter().map(|(.., text)| text.chars().count() + 2).sum();
+        head(*shown).len() + texts <= width + 1
+    };
+    let shown: usize = (1..=faults.len().min(width / 20)).rfind(fits).unwrap_or(1);
+    let mut line: Row = Row::of(head(shown));
+    for (position, (cell, _, text)) in faults.iter().take(shown).enumerate() {
+        line = line.plain(if position == 0 { "" } else { "; " }).toned(cell.tone(), text);
+    }
+    line
 }
 
 /// A flag says more than "online", which may leave no room for it.
@@ -298,4 +316,20 @@ fn head(matrix: &Matrix<'_>, form: Form, titles: &[String], label: usize) -> Vec
     let tens: Option<Row> =
         has_tens.then(|| line("", |id| if id < 10 { " ".to_owned() } else { (id / 10).to_string() }));
     tens.into_iter().chain([line("ID", |id| (id % 10).to_string())]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silence_of_a_whole_timeout_is_no_near_miss() {
+        let link = LinkHearing { link: 0, timeout_us: 20_000, peers: Vec::new() };
+        let grades = [5000, 19_999, 20_000].map(|silence_us| {
+            let peer =
+                PeerHearing { id: 2, state: Hearing::Up, round_trip_us: 50, silence_us, loss_permille: 0 };
+            grade(&peer, &link, 50)
+        });
+        assert_eq!(grades, [Grade::Fine, Grade::Tight, Grade::Missed]);
+    }
 }
