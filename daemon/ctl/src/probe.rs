@@ -62,6 +62,8 @@ struct ProbeReport {
     answers: u64,
     /// The longest delay of a probe on this machine.
     stall_max_ms: f64,
+    /// The time from the start to the first answer, if probes were lost before it.
+    unanswered_at_start_ms: Option<f64>,
     /// Whether the address answered at the end.
     answering: bool,
     /// Of the outages that have ended.
@@ -128,6 +130,12 @@ pub(crate) fn run(output: Output, options: &ProbeOptions) -> Result<Exit, Failur
         probes: prober.meter.probes,
         answers: prober.meter.answers,
         stall_max_ms: to_ms(prober.meter.stall_max_ns),
+        unanswered_at_start_ms: prober
+            .meter
+            .first_answer_ns
+            .map(|answer_ns| answer_ns.saturating_sub(began_ns))
+            .filter(|wait_ns| *wait_ns >= IN_FLIGHT_NS + target.interval_ns)
+            .map(to_ms),
         answering: prober.meter.answers != 0 && open.is_none(),
         outage_ms,
         outages,
@@ -217,13 +225,18 @@ impl ProbeReport {
         let Latency { min, p50, max, .. } = self.outage_ms;
         let result: String = match self.outages.iter().filter(|outage| outage.ended).count() {
             _ if self.answers == 0 => "The address has never answered.".to_owned(),
+            0 if self.answering && self.unanswered_at_start_ms.is_some() => "No outage since.".to_owned(),
             0 if self.answering => "No outage.".to_owned(),
             0 => "The address has stopped answering.".to_owned(),
             1 => format!("1 outage of {max:.1} ms."),
             count => format!("{count} outages: min {min:.1} ms, median {p50:.1} ms, max {max:.1} ms."),
         };
+        let start: String = self
+            .unanswered_at_start_ms
+            .map(|ms| format!("The first answer came after {ms:.0} ms. "))
+            .unwrap_or_default();
         format!(
-            "{open}\n{} probes and {} answers in {:.1} s. {result}\n",
+            "{open}\n{} probes and {} answers in {:.1} s. {start}{result}\n",
             self.probes, self.answers, self.seconds
         )
     }

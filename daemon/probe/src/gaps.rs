@@ -26,6 +26,8 @@ pub struct GapMeter {
     pub probes: u64,
     /// Answers received.
     pub answers: u64,
+    /// When the first answer came.
+    pub first_answer_ns: Option<u64>,
     /// When the last answer came.
     pub answered_ns: Option<u64>,
     /// The longest delay of any probe.
@@ -54,6 +56,7 @@ impl GapMeter {
             self.gaps.push(Gap { answered_by: sender, ..gap });
         }
         self.answers += 1;
+        self.first_answer_ns.get_or_insert(now_ns);
         (self.answered_ns, self.waiting) = (Some(now_ns), (0, 0, 0));
     }
 
@@ -115,7 +118,7 @@ mod tests {
         let mut lasting = measure(0, 500..2000);
         assert_eq!((lasting.take_gaps(), lasting.open_gap().map(|gap| gap.outage_ns)), (vec![], Some(490)));
         let mut late = measure(0, 0..500);
-        assert_eq!((late.take_gaps(), late.open_gap()), (vec![], None));
+        assert_eq!((late.take_gaps(), late.open_gap(), late.first_answer_ns), (vec![], None, Some(500)));
     }
 
     #[test]

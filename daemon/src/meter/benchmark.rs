@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringbeat_admin::measure::{ClientGap, FailureStamps, ProbeOrder};
 use ringbeat_config::Config;
 use ringbeat_control::{Client, Event, EventRecord, ScriptEvent};
-use ringbeat_probe::{ProbeMethod, ProbeTarget, Prober, source_for};
+use ringbeat_probe::{Gap, ProbeMethod, ProbeTarget, Prober, source_for};
 
 use crate::address::announcement;
 use crate::sys::clock::boot_ns;
@@ -59,8 +59,8 @@ impl RunningProbe {
                 courtesy.look(boot_ns());
                 let mut results = shared.results();
                 results.answered_ns = prober.meter.answered_ns;
-                for gap in prober.meter.take_gaps() {
-                    results.gaps.push_back(ClientGap { to_ns: gap.to_ns, outage_ns: gap.outage_ns });
+                for Gap { to_ns, outage_ns, stall_ns, .. } in prober.meter.take_gaps() {
+                    results.gaps.push_back(ClientGap { to_ns, outage_ns, stall_ns });
                 }
                 results.gaps.truncate(GAPS_MAX);
             }

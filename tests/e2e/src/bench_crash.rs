@@ -4,7 +4,7 @@
 use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_lab::{Cut, Lab, LabSpec, bench::failover::services::apply, web::ADDRESS};
+use ringbeat_lab::{CorosyncSpec, Cut, Engine, Lab, LabSpec, bench::failover::services::apply, web::ADDRESS};
 use serde_json::Value;
 
 use crate::{
@@ -25,6 +25,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "bench_crash/measures", needs: ALL, timeout: LONG, run: measures },
     Test { name: "bench_crash/ends_by_itself", needs: ALL, timeout: LONG, run: ends_by_itself },
     Test { name: "bench_crash/refusals", needs: ALL, timeout: LONG, run: refusals },
+    Test { name: "bench_crash/unmeasured", needs: ALL, timeout: LONG, run: unmeasured },
+    Test { name: "bench_crash/corosync_clients", needs: PACKAGES, timeout: LONG, run: corosync_clients },
     Test { name: "bench_crash/page", needs: PACKAGES, timeout: LONG, run: page },
     Test { name: "bench_crash/two_hundred", needs: SERIES, timeout: floating_ip::LONG, run: two_hundred },
 ];
@@ -222,6 +224,47 @@ fn refusals(ctx: &mut Ctx) -> Result<()> {
     ensure!(link(&site.lab.node("n2")?, 0)?.drops["silenced"] == 0);
     drop(n1);
     site.finish()
+}
+
+/// A run that has no figure, or after which the address is dead, ends the series with an error.
+fn unmeasured(ctx: &mut Ctx) -> Result<()> {
+    let site = Site::start(ctx)?;
+    let (n1, n2) = (site.lab.node("n1")?, site.lab.node("n2")?);
+    ctx.step("the address does not answer after the move back, and the nodes reload during the silence");
+    let command = site.await_silence(|| spawn(&n1, "bench crash --runs 1 --silence 2s --yes"))?;
+    shell(&n2, "echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")?;
+    for node in [&n1, &n2] {
+        ringbeat(node, "reload", 0)?;
+    }
+    let text = finish(command, 5)?;
+    ensure!(text.contains("after the move back") && !text.contains("outage of the move back"), "{text}");
+    shell(&n2, "echo 0 >/proc/sys/net/ipv4/icmp_echo_ignore_all")?;
+    site.is_home()?;
+
+    ctx.step("the silent node reports no times");
+    shell(&n2, "mv /run/ringbeat/control.sock /run/ringbeat/moved")?;
+    let text = ringbeat(&n1, "bench crash --runs 5 --yes", 1)?;
+    ensure!(text.contains("n2 fell silent, but the failure was not measured"), "{text}");
+    shell(&n2, "mv /run/ringbeat/moved /run/ringbeat/control.sock")?;
+    drop((n1, n2));
+    site.finish()
+}
+
+fn corosync_clients(ctx: &mut Ctx) -> Result<()> {
+    let corosync = Some(CorosyncSpec { engine: Engine::RingbeatToml, ..CorosyncSpec::default() });
+    let mut spec = LabSpec { addresses: Vec::new(), corosync, ..ctx.spec() };
+    spec.link_extra.insert("count".to_owned(), "20".to_owned());
+    let lab = ctx.running(spec)?;
+    let n1 = lab.node("n1")?;
+    all_up(&lab)?;
+    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+    apply(
+        &n1,
+        &format!("resource = [{{ name = 'ip', kind = 'address', parameters.address = '{ADDRESS}/24' }}]"),
+    )?;
+    prints(&n1, "bench crash --check", &["Pacemaker or DLM would fence the silent node"])?;
+    drop(n1);
+    lab.down()
 }
 
 /// A browser shows the conclusion first, and draws every curve.

@@ -210,6 +210,9 @@ pub struct ClientGap {
     pub to_ns: u64,
     /// Its length.
     pub outage_ns: u64,
+    /// The prober's longest stall in it.
+    #[serde(default)]
+    pub stall_ns: u64,
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ fn series(report: &DetectionReport) -> Series {
         timeout_ms: slowest.map(|link| link.timeout_ms),
         interval_ms: slowest.map(|link| link.interval_ms),
         detection_ms: report.peers.iter().flat_map(|peer| peer.samples_ms.iter().copied()).collect(),
-        outage_ms: Vec::new(),
+        ..Series::default()
     }
 }
 

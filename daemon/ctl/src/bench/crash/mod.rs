@@ -4,10 +4,12 @@ mod plan;
 mod report;
 mod stages;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ringbeat_admin::measure::FailureStamps;
 use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::span::Span;
 use ringbeat_control::admin::{Operation, OperationCause, OperationReport, OperationState};
@@ -54,6 +56,9 @@ pub(super) struct CrashOptions {
 }
 
 pub(super) fn run(cluster: Cluster<'_>, options: &CrashOptions) -> Result<Exit, Failure> {
+    if options.duration.is_some_and(|duration| duration.0 < Duration::from_secs(1)) {
+        return Err(refusal("the duration is too short", "give --duration 1s or more, or --runs 1"));
+    }
     let earlier: Vec<Series> = options.report.prepare()?;
     let plan: CrashPlan = CrashPlan::new(cluster, options)?;
     let limit: Option<Duration> = time_limit(options.runs, options.duration);
@@ -118,7 +123,7 @@ fn figures(runs: &[RunStages]) -> String {
     format!("{} real failures: {name} {}", runs.len(), Latency::of_ms(samples_ms).short_text())
 }
 
-/// Adds one run. After an error no further failure should follow, even if this one was measured.
+/// Adds one run, or returns an error. After an error no further failure should follow, even if this one was measured.
 fn fail_once(
     mut cluster: Cluster<'_>,
     plan: &CrashPlan,
@@ -137,7 +142,10 @@ fn fail_once(
         operation::accepted(cluster.request(&request)?.ok_or_else(plan::older_release)?)?;
     let ended: OperationReport = cluster.follow(begun, RUN_TIMEOUT, |_| ())?;
     let prober: Option<String> = probe.facts().map(|facts| facts.node);
-    runs.extend(RunStages::new(plan, &probe.stamps(&plan.node)?, prober.as_deref()));
+    let stamps: BTreeMap<String, FailureStamps> = probe.stamps(&plan.node)?;
+    let run: Option<RunStages> = RunStages::new(plan, &stamps, prober.as_deref());
+    let is_measured: bool = run.is_some();
+    runs.extend(run);
     if ended.state == OperationState::Waiting && ended.cause == Some(OperationCause::StartDaemons) {
         let node: &str = &plan.node;
         let what: String = format!("{node} has not returned in time, and is treated as a failed node");
@@ -157,8 +165,22 @@ fn fail_once(
             .collect();
         Ok(displaced.is_empty())
     })?;
-    if displaced.is_empty() {
-        return Ok(());
+    if !displaced.is_empty() {
+        let what: String = format!("not back on their former nodes: {}", short_list(displaced));
+        return Err(refusal(what, "see `ringbeat mon`"));
     }
-    Err(refusal(format!("not back on their former nodes: {}", short_list(displaced)), "see `ringbeat mon`"))
+    if !is_measured {
+        let what: String = format!(
+            "{} fell silent, but the failure was not measured: a node has not reported its times",
+            plan.node
+        );
+        return Err(refusal(what, format!("run `ringbeat doctor` on {} and {}", plan.node, plan.successor)));
+    }
+    match prober.filter(|prober| stamps.get(prober).is_some_and(|client| !client.is_answered)) {
+        Some(prober) => Err(refusal(
+            format!("{} does not answer {prober} after the move back", plan.resource),
+            format!("check the firewall and the routes of {}", plan.node),
+        )),
+        None => Ok(()),
+    }
 }

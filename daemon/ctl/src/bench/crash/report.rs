@@ -53,6 +53,11 @@ impl CrashReport {
         (probe, probe_obstacle): (Option<ProbeFacts>, Option<String>),
         failure: Option<String>,
     ) -> Self {
+        let last_stage: Stage = match (&probe, plan.address) {
+            (Some(_), _) => |run| run.first_answer_ms,
+            (None, Some(_)) => |run| run.announcement_ms,
+            (None, None) => |run| run.view_ms,
+        };
         let series = Series {
             label: "this run".to_owned(),
             real: true,
@@ -60,6 +65,8 @@ impl CrashReport {
             interval_ms: Some(plan.interval_ms),
             detection_ms: samples(&runs, |run| run.detection_ms),
             outage_ms: samples(&runs, |run| run.outage_ms),
+            missed: runs.len() - samples(&runs, last_stage).len(),
+            runs: runs.len(),
         };
         let measured = STAGES
             .map(|(_, key, stage)| (key, samples(&runs, stage)))
@@ -81,18 +88,8 @@ impl CrashReport {
         Self { plan, time: now().to_string(), summary, probe, probe_obstacle, stages, runs, failure }
     }
 
-    /// The runs in which the last stage that can be seen did not come within the silence.
-    fn incomplete(&self) -> usize {
-        let last: Stage = match (&self.probe, self.plan.address) {
-            (Some(_), _) => |run| run.first_answer_ms,
-            (None, Some(_)) => |run| run.announcement_ms,
-            (None, None) => |run| run.view_ms,
-        };
-        self.runs.len() - samples(&self.runs, last).len()
-    }
-
     pub(super) fn has_passed(&self) -> bool {
-        self.failure.is_none() && self.incomplete() == 0
+        self.failure.is_none() && self.summary.conclusion.missed == 0
     }
 
     pub(super) fn document(&self, earlier: Vec<Series>) -> Document {
@@ -112,13 +109,23 @@ impl CrashReport {
         let mut document: Document =
             self.summary.document(format!("Failover of cluster {cluster}"), subtitle, method, earlier);
         document.grids.insert(0, self.stage_table());
-        if let count @ 1.. = self.incomplete() {
+        if let count @ 1.. = self.summary.conclusion.missed {
             let note: String = format!(
                 "In {count} of {} runs the takeover did not end within the silence, and the figures leave that out. \
                  Give a longer --silence, or see `ringbeat why {resource}`.",
                 self.runs.len()
             );
             document.notes.insert(0, note);
+        }
+        let is_inflated = |run: &&RunStages| run.outage_ms.is_some_and(|ms| run.prober_stall_ms > ms / 10.0);
+        let stalls_ms: Vec<f64> =
+            self.runs.iter().filter(is_inflated).map(|run| run.prober_stall_ms).collect();
+        if let Some(longest_ms) = stalls_ms.iter().copied().reduce(f64::max) {
+            document.notes.push(format!(
+                "In {} of {} runs the probe stalled, so the outage may be up to {longest_ms:.1} ms too long.",
+                stalls_ms.len(),
+                self.runs.len()
+            ));
         }
         match &self.failure {
             Some(failure) => document.notes.insert(0, format!("The series ended early: {failure}")),
@@ -191,6 +198,7 @@ mod tests {
             first_answer_ms: after(5.5),
             outage_ms: after(5.5),
             return_outage_ms: Some(1.25),
+            prober_stall_ms: 0.0,
         }
     }
 
@@ -215,5 +223,17 @@ mod tests {
     fn a_run_without_a_takeover_is_no_success() {
         let report = report(vec![run(17.0), RunStages { detection_ms: Some(18.0), ..RunStages::default() }]);
         assert!(!report.has_passed() && report.document(Vec::new()).notes[0].starts_with("In 1 of 2 runs"));
+        let saved = Series::parse(&serde_json::to_string(&report).unwrap(), "earlier").unwrap();
+        let text = report.document(saved).markdown();
+        assert!(text.find("Missed takeovers").unwrap() < text.find("Outage to expect").unwrap(), "{text}");
+        assert_eq!(text.matches("2, 1 missed").count(), 2, "{text}");
+    }
+
+    #[test]
+    fn a_figure_without_samples_is_not_zero_and_a_stalled_probe_is_named() {
+        let text = report(vec![RunStages::default()]).document(Vec::new()).markdown();
+        assert!(text.contains("not measured") && !text.contains("below the timeout"), "{text}");
+        let stalled = report(vec![run(17.0), RunStages { prober_stall_ms: 9.0, ..run(26.0) }]);
+        assert!(stalled.document(Vec::new()).markdown().contains("up to 9.0 ms too long"));
     }
 }

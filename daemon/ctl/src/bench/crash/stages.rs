@@ -19,10 +19,12 @@ pub(super) struct RunStages {
     pub(super) announcement_ms: Option<f64>,
     /// At the prober.
     pub(super) first_answer_ms: Option<f64>,
-    /// The length of the prober's gap. Unlike the others it needs no second clock.
+    /// The sum of the prober's gaps during the silence. Unlike the others it needs no second clock.
     pub(super) outage_ms: Option<f64>,
-    /// The same for the move back; 0 if no probe was lost.
+    /// The longest gap after it; 0 if no probe was lost, and none if the address no longer answers.
     pub(super) return_outage_ms: Option<f64>,
+    /// The outage may be too long by these stalls of the prober.
+    pub(super) prober_stall_ms: f64,
 }
 
 impl RunStages {
@@ -56,14 +58,16 @@ impl RunStages {
         {
             // A lost packet may have made a gap just before. That of the failure ends later than half a timeout.
             let earliest_ns = ((plan.timeout_ms - plan.interval_ms) * 500_000.0) as i64;
-            let mut gaps =
+            let gaps =
                 client.gaps.iter().filter(|gap| since(client, gap.to_ns).is_some_and(|ns| ns > earliest_ns));
-            let failure: Option<&ClientGap> = gaps.next();
-            run.first_answer_ms = within(client, failure.map(|gap| gap.to_ns));
-            if run.first_answer_ms.is_some() {
-                run.outage_ms = failure.map(|gap| to_ms(gap.outage_ns));
-                let after = gaps.filter(|gap| within(client, Some(gap.to_ns)).is_none());
-                run.return_outage_ms = Some(to_ms(after.map(|gap| gap.outage_ns).max().unwrap_or(0)));
+            let (during, after): (Vec<&ClientGap>, Vec<&ClientGap>) =
+                gaps.partition(|gap| within(client, Some(gap.to_ns)).is_some());
+            if let Some(failure) = during.first() {
+                run.first_answer_ms = within(client, Some(failure.to_ns));
+                run.outage_ms = Some(to_ms(during.iter().map(|gap| gap.outage_ns).sum()));
+                run.prober_stall_ms = to_ms(during.iter().map(|gap| gap.stall_ns).sum());
+                let longest_ns: u64 = after.iter().map(|gap| gap.outage_ns).max().unwrap_or(0);
+                run.return_outage_ms = client.is_answered.then(|| to_ms(longest_ns));
             }
         }
         Some(run)
@@ -114,10 +118,14 @@ pub(super) mod tests {
         };
         let gaps = gaps
             .iter()
-            .map(|(to_ms, ms)| ClientGap { to_ns: (7000 + to_ms) * MS, outage_ns: ms * MS })
+            .map(|(to_ms, ms)| ClientGap { to_ns: (7000 + to_ms) * MS, outage_ns: ms * MS, stall_ns: 0 })
             .collect();
-        let client =
-            FailureStamps { clock_offset_ns: Some(-3_000_000_000), gaps, ..FailureStamps::default() };
+        let client = FailureStamps {
+            clock_offset_ns: Some(-3_000_000_000),
+            gaps,
+            is_answered: true,
+            ..FailureStamps::default()
+        };
         let stamps = [("n1", silent), ("n2", successor), ("n3", client)]
             .map(|(name, stamps)| (name.to_owned(), stamps));
         RunStages::new(&plan(), &stamps.into(), Some("n3")).unwrap()
@@ -128,7 +136,7 @@ pub(super) mod tests {
         let run = run(24, &[(0, 1), (25, 26), (90, 9), (800, 3)]);
         let stages = [run.detection_ms, run.view_ms, run.lease_ms, run.announcement_ms, run.first_answer_ms];
         assert_eq!(stages, [18.0, 19.0, 23.0, 24.0, 25.0].map(Some));
-        assert_eq!((run.outage_ms, run.return_outage_ms), (Some(26.0), Some(3.0)));
+        assert_eq!((run.outage_ms, run.return_outage_ms), (Some(26.0 + 9.0), Some(3.0)));
     }
 
     #[test]

@@ -15,6 +15,10 @@ pub(in crate::bench) struct Series {
     pub(in crate::bench) interval_ms: Option<f64>,
     pub(in crate::bench) detection_ms: Vec<f64>,
     pub(in crate::bench) outage_ms: Vec<f64>,
+    /// All real failures, also those without a figure; 0 if each has one.
+    pub(in crate::bench) runs: usize,
+    /// Those after which the takeover did not end in time. They have no outage.
+    pub(in crate::bench) missed: usize,
 }
 
 /// The needed fields of the JSON of `bench`, `bench crash` and `probe`.
@@ -64,6 +68,8 @@ impl Series {
                 .filter(|outage| outage.ended)
                 .map(|outage| outage.outage_ms)
                 .collect(),
+            runs: saved.outages.len(),
+            missed: saved.outages.iter().filter(|outage| !outage.ended).count(),
             ..Self::default()
         };
         let mut all: Vec<Self> = if saved.series.is_empty() { vec![only] } else { saved.series };
@@ -75,7 +81,7 @@ impl Series {
     }
 
     pub(super) fn runs(&self) -> usize {
-        self.detection_ms.len().max(self.outage_ms.len())
+        self.detection_ms.len().max(self.outage_ms.len()).max(self.runs)
     }
 
     pub(super) const fn kind(&self) -> &'static str {
@@ -97,6 +103,7 @@ mod tests {
     fn the_ended_outages_of_a_probe_are_a_series_and_other_files_are_refused() {
         let saved = "\u{feff}{\"outages\": [{\"outage_ms\": 3.5, \"ended\": true}, {\"outage_ms\": 9, \"ended\": false}]}\r\n";
         let series = Series::parse(saved, "a").unwrap().remove(0);
+        assert_eq!((series.runs(), series.missed), (2, 1));
         assert_eq!((series.description(), series.outage_ms), ("a, real".to_owned(), vec![3.5]));
         assert!(["", "{}", "<html>", "{\"peers\": 3}"].iter().all(|text| Series::parse(text, "a").is_err()));
     }

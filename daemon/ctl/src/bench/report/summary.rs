@@ -39,6 +39,8 @@ pub(in crate::bench) struct Conclusion {
     pub(in crate::bench) expected_outage_ms: Option<f64>,
     /// That is the median at a client, and not calculated.
     pub(in crate::bench) outage_measured: bool,
+    /// The runs without a takeover in time, which the outage leaves out.
+    pub(in crate::bench) missed: usize,
 }
 
 impl Conclusion {
@@ -52,6 +54,7 @@ impl Conclusion {
             excess_ms: ((detection_ms.max - timeout_ms) * 1000.0).round() / 1000.0,
             expected_outage_ms: outage_measured.then(|| Latency::of_ms(series.outage_ms.iter().copied()).p50),
             outage_measured,
+            missed: series.missed,
         }
     }
 }
@@ -128,8 +131,14 @@ impl Summary {
     }
 
     fn headlines(&self) -> Vec<Headline> {
-        let Conclusion { tolerated_silence_ms, detection_ms, excess_ms, expected_outage_ms, outage_measured } =
-            self.conclusion;
+        let Conclusion {
+            tolerated_silence_ms,
+            detection_ms,
+            excess_ms,
+            expected_outage_ms,
+            outage_measured,
+            missed,
+        } = self.conclusion;
         let series: &Series = &self.series[0];
         let interval: String =
             series.interval_ms.map(|ms| format!("; a heartbeat every {ms} ms")).unwrap_or_default();
@@ -146,18 +155,28 @@ impl Summary {
             "real" => "median until the floating IP was announced; no client has measured".to_owned(),
             _ => "calculated for a floating IP; `ringbeat bench crash` measures it".to_owned(),
         };
-        let mut headlines: Vec<Headline> = vec![
-            Headline {
-                label: "Tolerated silence",
-                value: format!("{tolerated_silence_ms} ms"),
-                remark: format!("the timeout{interval}"),
-            },
-            Headline {
-                label: "Detection latency",
-                value: format!("{:.1} ms", detection_ms.p50),
-                remark: format!("median; at most {:.1} ms, {excess}", detection_ms.max),
-            },
-        ];
+        let mut headlines: Vec<Headline> = Vec::new();
+        if missed != 0 {
+            headlines.push(Headline {
+                label: "Missed takeovers",
+                value: format!("{missed} of {}", series.runs()),
+                remark: "not within the silence; the outage below leaves them out".to_owned(),
+            });
+        }
+        headlines.push(Headline {
+            label: "Tolerated silence",
+            value: format!("{tolerated_silence_ms} ms"),
+            remark: format!("the timeout{interval}"),
+        });
+        let (value, remark): (String, String) = if series.detection_ms.is_empty() {
+            ("-".to_owned(), "not measured".to_owned())
+        } else {
+            (
+                format!("{:.1} ms", detection_ms.p50),
+                format!("median; at most {:.1} ms, {excess}", detection_ms.max),
+            )
+        };
+        headlines.push(Headline { label: "Detection latency", value, remark });
         headlines.extend(expected_outage_ms.map(|ms| Headline {
             label: "Outage to expect",
             value: format!("{ms:.1} ms"),
@@ -253,7 +272,10 @@ fn comparison(all: &[Series]) -> Grid {
             series.label.clone(),
             series.kind().to_owned(),
             timeout,
-            series.runs().to_string(),
+            match series.missed {
+                0 => series.runs().to_string(),
+                missed => format!("{}, {missed} missed", series.runs()),
+            },
         ];
         grid.rows.push(
             names
