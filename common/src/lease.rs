@@ -392,6 +392,16 @@ pub fn replace<R: Rule, W: Words>(words: &W, slot: u8) {
     }
 }
 
+/// Stops granting to the node in `slot` until the next view is installed.
+pub fn withhold<W: Words>(words: &W, slot: u8) {
+    revoke(words, slot as usize & (NODES_MAX - 1));
+}
+
+/// When the promise to the node in `slot` ends, in ns.
+pub fn promise_ns<W: Words>(words: &W, slot: u8) -> u64 {
+    Promise(words.load(PROMISES + (slot as usize & (NODES_MAX - 1)))).until_us() * 1000
+}
+
 /// No promise to this slot is renewed from here on; gives the one that stands.
 fn revoke<W: Words>(words: &W, slot: usize) -> Promise {
     loop {

@@ -389,6 +389,8 @@ pub enum Mutation {
     NewcomerDisplaces,
     /// The first node that misses a peer forms a minority, if the other members miss it a few intervals later.
     SlowerPeerUnawaited,
+    /// A node that still answers heartbeats is left out at once, so the others' leases end before the new view grants any.
+    ExcludedAtOnce,
     /// A node that a benchmark silences has only the configured grace period.
     SilenceUnprotected,
     /// Its watchdog is not fed without a lease.

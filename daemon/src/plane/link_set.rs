@@ -1,7 +1,7 @@
 //! The links in use, as the main loop publishes them for the threads that send and read heartbeats.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 
@@ -16,6 +16,10 @@ pub struct LinkSet {
     generation: AtomicU32,
     /// When one beat is due beside the regular ones.
     extra_ns: AtomicU64,
+    /// Another one is due now.
+    is_urgent: AtomicBool,
+    /// Rises with each request to the probe thread, which sleeps on it.
+    requests: AtomicU32,
 }
 
 impl LinkSet {
@@ -26,6 +30,8 @@ impl LinkSet {
             peers: peers.into(),
             generation: 0.into(),
             extra_ns: u64::MAX.into(),
+            is_urgent: false.into(),
+            requests: 0.into(),
         }
     }
 
@@ -44,16 +50,23 @@ impl LinkSet {
         }
     }
 
-    /// Asks for one more beat on all links, at this time. A thread that is just falling asleep sends it with its next beat.
+    /// Asks for one more beat on all links, at this time.
     pub fn probe_at(&self, at_ns: u64) {
         self.extra_ns.store(at_ns, Ordering::Relaxed);
-        wake_sleepers(&self.generation);
+        self.wake();
     }
 
-    /// Whether that beat is due. It counts as sent then.
+    /// Asks for one more beat now, and leaves that of [`Self::probe_at`] due.
+    pub fn probe_now(&self) {
+        self.is_urgent.store(true, Ordering::Relaxed);
+        self.wake();
+    }
+
+    /// Whether such a beat is due. It counts as sent then.
     pub fn take_extra(&self, now_ns: u64) -> bool {
         let take = |at_ns| (at_ns <= now_ns).then_some(u64::MAX);
-        self.extra_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        let is_due: bool = self.extra_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
+        self.is_urgent.swap(false, Ordering::Relaxed) || is_due
     }
 
     /// When it is due; the end of time if there is none.
@@ -76,14 +89,24 @@ impl LinkSet {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Sleeps until `at_ns`, or until the generation is another than `seen`.
+    /// Differs after each change and each request for a beat. Read it before the generation.
+    pub fn requests(&self) -> u32 {
+        self.requests.load(Ordering::Acquire)
+    }
+
+    /// Sleeps until `at_ns`, or until [`Self::requests`] differs from `seen`.
     pub fn sleep_until(&self, seen: u32, at_ns: u64) {
-        sleep_unless_changed(&self.generation, seen, at_ns);
+        sleep_unless_changed(&self.requests, seen, at_ns);
     }
 
     /// Has the threads read the links anew, and beat at once.
     pub fn announce(&self) {
         self.generation.fetch_add(1, Ordering::Release);
-        wake_sleepers(&self.generation);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        self.requests.fetch_add(1, Ordering::Release);
+        wake_sleepers(&self.requests);
     }
 }

@@ -235,6 +235,7 @@ impl ProbeThread {
     fn run(mut self, links: &LinkSet, own: u8, mut enter: impl FnMut(u64, usize)) {
         let (mut batch, mut breath, mut load) = (Batch::new(NODES_MAX), Breath::default(), None);
         loop {
+            let requests: u32 = links.requests();
             if self.schedule.follow(links) {
                 self.policy = self.schedule.policy(own);
                 let new = self.schedule.load(links);
@@ -246,7 +247,7 @@ impl ProbeThread {
             let next_ns = self.schedule.next_ns().min(links.extra_ns());
             let has_slept = next_ns > boot_ns();
             if has_slept {
-                links.sleep_until(self.schedule.generation.unwrap_or_default(), next_ns);
+                links.sleep_until(requests, next_ns);
             }
             breath.taken(has_slept);
         }

@@ -234,6 +234,10 @@ impl Kernel for KernelPort {
         self.plane.open_gate_log(gate);
     }
 
+    fn probe_now(&mut self) {
+        self.set.probe_now();
+    }
+
     fn probe_at(&mut self, at_ns: u64) {
         self.set.probe_at(at_ns);
     }

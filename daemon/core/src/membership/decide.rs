@@ -30,6 +30,9 @@ impl Membership {
         if now_ns >= self.config.quiet_until_ns && self.is_confirmed() {
             self.propose(now_ns);
             self.follow(now_ns);
+            if let Some(announcement) = self.take_deferred(now_ns) {
+                self.announce(announcement);
+            }
         }
         self.install(now_ns);
         self.looked_ns = now_ns;
@@ -136,6 +139,9 @@ impl Membership {
         let view = View::new(epoch, own, self.choice, row.lease_us, config.into());
         let is_short = self.lacks_joint_quorum(config, self.choice);
         let owners = if is_short { [NOBODY; GATES_MAX] } else { self.assign(self.choice) };
+        if self.defers(Announcement { view, owners }, now_ns) {
+            return;
+        }
         if is_lost {
             self.lost.agreed_anew(installed, now_ns);
         }
@@ -245,12 +251,16 @@ impl Membership {
             self.wish(best.view.epoch);
             return;
         }
+        if self.defers(best, now_ns) {
+            return;
+        }
         self.announce(best);
         self.yielded = best.view.members != self.choice;
         self.yields += u32::from(self.yielded);
     }
 
     fn announce(&mut self, announcement: Announcement) {
+        self.exclusion.end();
         self.announced = announcement;
         self.announced_front = self.front;
         self.owners_partial = false;

@@ -155,6 +155,7 @@ impl Cluster {
                         .for_each(|slot| machine.handle(Input::RingAnswered { slot }, self.now_ns));
                 }
                 Output::Differs { .. }
+                | Output::Withhold { .. }
                 | Output::Judged(_)
                 | Output::Track { .. }
                 | Output::RingReach { .. }

@@ -4,6 +4,7 @@ mod bursts;
 mod coordinator;
 mod devices;
 mod engine_change;
+mod exclusions;
 mod gateways;
 mod grace;
 mod holds;

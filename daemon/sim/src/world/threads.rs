@@ -278,7 +278,7 @@ impl World {
             membership::Output::ProbeRing { peers } => {
                 bits(peers).for_each(|peer| self.probe_ring(slot, peer))
             }
-            // Leaving out a node that is alive waits for the promise to it, a quarter of a lease longer than the lease lasts.
+            // No extra probe is simulated, so the first grants after leaving out a live node can be an interval late.
             membership::Output::RingReach { .. } => {
                 self.note(|| format!("{slot}: {output:?}"));
                 self.disturbed();

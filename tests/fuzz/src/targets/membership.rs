@@ -137,6 +137,7 @@ fn drain(node: &mut Membership, announced: &mut View, now_ns: u64) {
             | Output::ProbeRing { .. }
             | Output::RingReach { .. }
             | Output::Outlived { .. }
+            | Output::Withhold { .. }
             | Output::Recovered { .. }
             | Output::Recovery(_)
             | Output::Track { .. } => {}

@@ -1,6 +1,6 @@
-//! Reports to the controller which nodes are heard.
+//! Follows which nodes are heard, and reports that to the controller.
 
-use super::{Output, Supervisor};
+use super::{Kernel, Output, Supervisor};
 use crate::detector::PeerState;
 use crate::node::messages::ToController;
 use crate::slots::bits;
@@ -14,6 +14,14 @@ impl Supervisor {
             PeerState::Left => machines >> slot & 1 == 1,
             _ => false,
         })
+    }
+
+    /// Asks a member that another one has dropped. If its daemon has died, its kernel says so, and that ends the promise to it.
+    pub(super) fn check_doubted(&mut self, kernel: &mut impl Kernel) {
+        let doubted: u64 = self.membership.doubted();
+        if doubted & !std::mem::replace(&mut self.reported.doubted, doubted) != 0 {
+            kernel.probe_now();
+        }
     }
 
     /// A stalled or dead daemon is not in the row, but its machine is on.

@@ -43,6 +43,8 @@ pub trait Kernel: Words + Sized {
     fn open_gate_log(&mut self, _gate: usize) {}
     /// Probes all peers once more, at this time. Grants travel in heartbeats, so a lease need not wait for the next one.
     fn probe_at(&mut self, _at_ns: u64) {}
+    /// Probes all peers at once, beside the probe of [`Self::probe_at`].
+    fn probe_now(&mut self) {}
     /// Sets a link's probe interval and deadline.
     fn set_timing(&mut self, _times: &detector::LinkTimes) {}
     /// Puts the address at each position of the list in force behind this gate. An address without one, and each that has left the

@@ -83,6 +83,8 @@ struct Reported {
     row: u64,
     /// The peers in a graceful restart.
     restarting: u64,
+    /// The members that another member no longer hears.
+    doubted: u64,
     /// The nodes that cannot be declared off.
     running: [u64; 3],
     edges: [u8; NODES_MAX],
@@ -147,6 +149,7 @@ impl Supervisor {
             reported: Reported {
                 row: 0,
                 restarting: 0,
+                doubted: 0,
                 running: [0; 3],
                 edges: [0; NODES_MAX],
                 view,
@@ -477,6 +480,7 @@ impl Supervisor {
         });
         if !messages.is_empty() {
             self.update_views(membership::Input::Messages(messages), kernel, now_ns);
+            self.check_doubted(kernel);
         }
     }
 
@@ -489,6 +493,10 @@ impl Supervisor {
     }
 
     fn update_views(&mut self, input: membership::Input, kernel: &mut impl Kernel, now_ns: u64) {
+        // Another resource manager wants each view at once, and has no lease to keep.
+        if !self.config.has_ungated_clients {
+            self.membership.read_promises(|slot| lease::promise_ns(kernel, slot));
+        }
         self.membership.handle(input, now_ns);
         self.drain_views(kernel);
     }
@@ -500,6 +508,11 @@ impl Supervisor {
                     self.outputs.push_back(Output::Replication(ToReplication::Freeze));
                     if self.mutation != Mutation::SentBeforeAnnounce {
                         self.gates.announce(view, owned, kernel, &mut self.outputs);
+                    }
+                }
+                membership::Output::Withhold { peers } => {
+                    for slot in bits(peers) {
+                        lease::withhold(kernel, slot);
                     }
                 }
                 membership::Output::Install { installed, owned, keeps } => {
