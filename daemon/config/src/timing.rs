@@ -7,8 +7,10 @@ use ringbeat_common::limits::LEASE_MAX_NS;
 
 use crate::Profile;
 
-/// Heartbeats in a timeout that no profile has.
+/// The fewest heartbeats in a timeout that no profile has.
 const COUNT: u32 = 5;
+/// Peers learn of a daemon's crash from the next heartbeat, so a long timeout gets more of them instead of rarer ones.
+const INTERVAL_MAX_US: u32 = 100_000;
 /// The timeouts that are tried and advised, in ms.
 const STEPS_MS: [u32; 9] = [1, 5, 20, 50, 100, 200, 500, 1000, 2000];
 
@@ -27,9 +29,14 @@ impl Timing {
         let is_in_range: bool =
             (Duration::from_millis(1)..=Duration::from_nanos(LEASE_MAX_NS)).contains(&timeout);
         let of_profile = Profile::ALL.map(Self::from).into_iter().find(|timing| timing.timeout() == timeout);
-        is_in_range.then(|| {
-            of_profile.unwrap_or(Self { interval_us: timeout.as_micros() as u32 / COUNT, count: COUNT })
-        })
+        is_in_range.then(|| of_profile.unwrap_or_else(|| Self::dividing(timeout)))
+    }
+
+    /// Divides a timeout into 5, 10 or 20 intervals of at most 100 ms, whether a profile has it or not.
+    pub fn dividing(timeout: Duration) -> Self {
+        let timeout_us: u32 = u32::try_from(timeout.as_micros()).unwrap_or(u32::MAX);
+        let count: u32 = COUNT * timeout_us.div_ceil(COUNT * INTERVAL_MAX_US).next_power_of_two();
+        Self { interval_us: timeout_us / count, count }
     }
 
     /// The usual timings, the fastest first. They include all profiles.
@@ -96,6 +103,14 @@ impl fmt::Display for Timing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_interval_is_longer_than_100_ms() {
+        for ms in 1..=2000 {
+            let timing = Timing::of_timeout(Duration::from_millis(ms)).unwrap();
+            assert!(timing.interval_us <= 100_000 && timing.timeout().as_micros() == u128::from(ms) * 1000);
+        }
+    }
 
     #[test]
     fn each_timing_is_read_from_its_name_and_from_its_timeout() {

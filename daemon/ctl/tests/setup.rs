@@ -224,14 +224,46 @@ fn one_node_is_a_cluster() {
 
 #[test]
 fn a_timeout_sets_the_heartbeat_the_stall_limit_and_the_token() {
-    for (timeout, interval_us, stall_ms, token_ms) in [("2s", 400_000, 20_000, 5000), ("1ms", 200, 1000, 500)]
+    for (timeout, timing, stall_ms, token_ms) in
+        [("2s", (100_000, 20), 20_000, 5000), ("1ms", (200, 5), 1000, 500)]
     {
         let nodes = TestNodes::new();
         nodes.setup(&format!("{ALL} --timeout {timeout}"), 0);
         let config = parsed(&nodes);
-        assert!(config.links().iter().all(|link| (link.interval_us(), link.count()) == (interval_us, 5)));
+        assert!(config.links().iter().all(|link| (link.interval_us(), link.count()) == timing));
         assert_eq!(config.cluster().daemon_stall_ms(), stall_ms);
         assert!(config.ring().totem().token_ms >= token_ms);
+    }
+}
+
+#[test]
+fn one_virtual_machine_lengthens_the_timeout_unless_one_is_named() {
+    for (more, timeout_ms) in [("", 2000), (" --profile lan", 20), (" --timeout 50ms", 50)] {
+        let nodes = TestNodes::new();
+        nodes.write("n2", "guest", "");
+        let text = nodes.setup(&format!("{ALL}{more}"), 0);
+        assert_eq!(
+            text.contains("n2 is a virtual machine, so the timeout is 2 s"),
+            more.is_empty(),
+            "{text}"
+        );
+        assert_eq!(parsed(&nodes).timeout_ns(), timeout_ms * 1_000_000, "{more}");
+        nodes.setup(&format!("{ALL}{more}"), 0);
+    }
+}
+
+#[test]
+fn a_repeated_setup_keeps_the_timing_of_an_earlier_release() {
+    for (first, again) in [(" --profile lan", ""), (" --timeout 2s", " --timeout 2s")] {
+        let nodes = TestNodes::new();
+        nodes.write("n2", "guest", "");
+        nodes.setup(&format!("{ALL}{first}"), 0);
+        let earlier = nodes.text("n1", CONFIG).replace("100000\ncount = 20", "400000\ncount = 5");
+        for node in NAMES {
+            nodes.write(node, CONFIG, &earlier);
+        }
+        assert!(!nodes.setup(&format!("{ALL}{again}"), 0).contains("virtual machine"));
+        assert_eq!(nodes.text("n3", CONFIG), earlier);
     }
 }
 

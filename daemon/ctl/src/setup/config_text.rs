@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use ringbeat_config::{NodeAddress, Port};
+use ringbeat_config::{NodeAddress, Port, Timing};
 use toml::Value;
 
 use super::links::PlannedLink;
 use super::options::SetupOptions;
 use super::survey::NodeFacts;
 
-/// Heartbeats in one `--timeout`.
-const BEATS_PER_TIMEOUT: u32 = 5;
 /// A host that delays heartbeats also stalls the daemon, and for longer.
 const TIMEOUTS_PER_STALL: u32 = 10;
 const STALL_LEAST: Duration = Duration::from_secs(1);
@@ -23,7 +21,7 @@ pub(super) fn daemon_stall_ms(timeout: Duration) -> u32 {
 /// The ring's `token_ms` is left out: its default is ten times the timeout.
 pub(super) fn generate(
     options: &SetupOptions,
-    timeout: Option<Duration>,
+    timing: Option<Timing>,
     nodes: &[NodeFacts],
     links: &[PlannedLink],
 ) -> String {
@@ -33,8 +31,8 @@ pub(super) fn generate(
         format!("\n[cluster]\nname = {}", Value::from(options.name.as_str())),
         "version = 1".to_owned(),
     ];
-    if let Some(timeout) = timeout {
-        lines.push(format!("daemon_stall_ms = {}", daemon_stall_ms(timeout)));
+    if let Some(timing) = timing {
+        lines.push(format!("daemon_stall_ms = {}", daemon_stall_ms(timing.timeout())));
     }
     if options.two_node {
         lines.push("\n[quorum]\ntwo_node = true".to_owned());
@@ -43,8 +41,8 @@ pub(super) fn generate(
         lines.push(format!("\n[[link]]\nid = {id}"));
         lines.extend(link.interface().map(|name| format!("interface = {}", Value::from(name))));
         lines.extend(link.network().map(|network| format!("network = \"{network}\"")));
-        lines.push(match timeout.map(|timeout| (timeout / BEATS_PER_TIMEOUT).as_micros()) {
-            Some(interval_us) => format!("interval_us = {interval_us}\ncount = {BEATS_PER_TIMEOUT}"),
+        lines.push(match timing {
+            Some(Timing { interval_us, count }) => format!("interval_us = {interval_us}\ncount = {count}"),
             None => format!("profile = \"{}\"", options.profile().name()),
         });
         // A subnet that was merely found may carry storage traffic.

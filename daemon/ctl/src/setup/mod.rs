@@ -26,13 +26,12 @@ mod shell;
 pub(crate) mod stalls;
 mod survey;
 pub(crate) mod takeover;
+mod timeout_choice;
 mod verify;
 mod wiring;
 
-use std::time::Duration;
-
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
-use ringbeat_config::Config;
+use ringbeat_config::{Config, Timing};
 use serde::Serialize;
 
 use self::error::ErrorKind;
@@ -44,6 +43,7 @@ use self::plan::SetupPlan;
 use self::shell::{NodeShell, on_all};
 pub(crate) use self::survey::local_networks;
 use self::survey::{ExistingConfig, NodeFacts};
+use self::timeout_choice::TimeoutChoice;
 use self::verify::DoctorResult;
 use self::wiring::{Cabling, Consent};
 use crate::exit::Exit;
@@ -130,7 +130,7 @@ fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure
     output.narrate(|screen| format!("\n{}", plan.render(screen)));
     let is_new = options.directory.is_none() && plan.changes_nodes();
     if is_new
-        && options.timeout.is_none()
+        && options.profile.is_some()
         && output.is_text()
         && let Some(advice) = stalls::measure(&mut shells, plan.timeout.as_micros() as u64)?
     {
@@ -205,31 +205,12 @@ fn make_plan(
     nodes: &[NodeFacts],
     links: &[PlannedLink],
 ) -> Result<SetupPlan, Failure> {
-    let bond = bonds::slowest(nodes, links)
-        .filter(|it| options.asked_timeout().as_millis() < it.timeout_ms().into());
-    // A repeated setup must not refuse the file that an earlier release wrote for the same arguments.
-    let is_written = |timeout: &Option<Duration>| {
-        let file =
-            ExistingConfig::parse(Some(config_text::generate(options, *timeout, nodes, links).as_bytes()));
-        nodes.iter().any(|node| node.config == file)
-    };
-    let earlier = [None, bond.as_ref().map(bonds::timeout_without_carrier)].into_iter().find(is_written);
-    let chosen = earlier.unwrap_or(bond.as_ref().map(bonds::timeout)).filter(|_| options.profile.is_none());
-    let timeout = options.timeout.or(chosen);
-    let config = config_text::generate(options, timeout, nodes, links);
+    let TimeoutChoice { timing, notes } = TimeoutChoice::new(options, nodes, links);
+    let config = config_text::generate(options, timing, nodes, links);
     Config::parse(&config, "generated ringbeat.toml", nodes.first().map(|node| node.name.as_str()))?;
     let wanted = ExistingConfig::parse(Some(config.as_bytes()));
-    let mut plan = SetupPlan::new(options, timeout, nodes, links, config);
-    if let Some(bond) = bond {
-        let then = if plan.timeout.as_millis() < bond.timeout_ms().into() {
-            "a pulled cable may move resources"
-        } else {
-            "the timeout covers that"
-        };
-        plan.notes.push(crate::table::one_line(&format!(
-            "{bond}; {then}. A link outside the bond or a faster monitor allows a short timeout."
-        )));
-    }
+    let mut plan = SetupPlan::new(options, timing.map(Timing::timeout), nodes, links, config);
+    plan.notes.extend(notes);
     if let Some(directory) = &options.directory {
         export::prepare(directory, &wanted, &mut plan)?;
     } else {

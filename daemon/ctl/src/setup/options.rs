@@ -121,7 +121,7 @@ pub(crate) struct SetupOptions {
     /// Heartbeat network, by CIDR or interface name; up to 8 times [default: all unused ports and shared subnets].
     #[arg(long = "link", value_name = "NETWORK|INTERFACE")]
     pub(super) links: Vec<LinkSelector>,
-    /// Heartbeat timing: metal, fast, lan or wan [default: lan, or a timeout that covers a bond].
+    /// Heartbeat timing: metal, fast, lan or wan [default: lan; 2s in a guest; more for a bond].
     #[arg(long, value_parser = profile)]
     pub(super) profile: Option<Profile>,
     /// Failure detection timeout, 2s at most; `cluster timeout` changes it later.

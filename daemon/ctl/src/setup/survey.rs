@@ -17,6 +17,7 @@ use crate::table::one_line;
 /// Both lookups are optional: they only decide the order of links.
 const DEFAULT_ROUTES: &str = "ip route show default || :; ip -6 route show default || :";
 const OWN_ADDRESSES: &str = "timeout 5 getent ahosts \"$(uname -n)\" || :";
+const IS_GUEST: &str = "if systemd-detect-virt --vm --quiet 2>/dev/null; then echo guest; fi";
 
 /// The node's ringbeat.toml.
 #[derive(Debug, Default, PartialEq)]
@@ -54,6 +55,8 @@ pub(super) struct NodeFacts {
     pub(super) config: ExistingConfig,
     pub(super) key: Option<Vec<u8>>,
     pub(super) defaults: Option<Vec<u8>>,
+    /// It is a virtual machine, or a container in one.
+    pub(super) is_guest: bool,
     pub(super) has_state: bool,
     /// `remove-node` has renamed its ringbeat.toml.
     pub(super) was_removed: bool,
@@ -75,6 +78,7 @@ pub(super) fn network(shell: &mut NodeShell) -> Result<NodeFacts, SetupError> {
             .map_err(|error| shell.error(task).quoting(&error.to_string()))?,
         devices: serde_json::from_str(&shell.check("list interfaces", "ip -d -j link 2>/dev/null || :")?)
             .unwrap_or_default(),
+        is_guest: shell.check("detect a virtual machine", IS_GUEST)?.trim() == "guest",
         ports: super::wiring::list_ports(shell)?.unwrap_or_default(),
         config: ExistingConfig::parse(files::read(shell, CONFIG_PATH)?.as_deref()),
         ..NodeFacts::default()

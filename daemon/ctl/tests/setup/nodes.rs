@@ -9,7 +9,18 @@ use serde_json::json;
 use tempfile::TempDir;
 
 const STAND_IN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/setup/stand-in.sh");
-const FAKE: [&str; 9] = ["ssh", "sudo", "id", "uname", "ip", "getent", "systemctl", "journalctl", "ringbeat"];
+const FAKE: [&str; 10] = [
+    "ssh",
+    "sudo",
+    "id",
+    "uname",
+    "ip",
+    "getent",
+    "systemctl",
+    "systemd-detect-virt",
+    "journalctl",
+    "ringbeat",
+];
 const REAL: [&str; 15] = [
     "sh", "cat", "od", "grep", "ls", "readlink", "mkdir", "mktemp", "rm", "chmod", "sync", "ln", "cp", "mv",
     "timeout",

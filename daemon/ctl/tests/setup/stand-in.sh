@@ -23,6 +23,7 @@ ssh\ *)
     if [ -e "$root/no-sudo" ]; then echo 'sudo: a password is required' >&2; exit 1; fi
     exec sh
     ;;
+"systemd-detect-virt --vm --quiet") [ -e "$root/guest" ] ;;
 "uname -n") cat "$root/hostname" ;;
 "ip -j address") cat "$root/addresses.json" ;;
 "ip -d -j link") cat "$root/links.json" ;;

@@ -111,8 +111,11 @@ impl Measurement {
 
     /// The shortest timeout that fits a link of this node, in ms.
     pub(super) fn timeout_ms(&self, link: u8) -> Option<f64> {
-        let candidates = Timing::steps().map(Timing::timeout_ms);
-        candidates.filter(|timeout_ms| self.fits(link, *timeout_ms, timeout_ms / 5.0)).reduce(f64::min)
+        let fits = |timing: &Timing| {
+            let interval_us: u32 = Timing::dividing(timing.timeout()).interval_us;
+            self.fits(link, timing.timeout_ms(), f64::from(interval_us) / 1000.0)
+        };
+        Timing::steps().find(fits).map(Timing::timeout_ms)
     }
 }
 
