@@ -109,10 +109,15 @@ fn survivors_stay_together_when_a_long_timeout_ends_at_different_times() {
 fn the_first_to_miss_a_crashed_node_waits_for_the_others() {
     let views_of_first = |mutation: Mutation, lag_ms: u64| {
         let mut cluster = Cluster::new(3, 1);
+        cluster.up();
+        cluster.run(1);
+        cluster.machines.remove(&0);
+        cluster.look();
         cluster.mutation = mutation;
-        cluster.boot(0, 3, 2, 0, |config| config.resources = vec![ResourceConfig { failback: false }]);
+        cluster.boot(0, 3, 2, 9000, |config| config.resources = vec![ResourceConfig { failback: false }]);
         cluster.up();
         cluster.run(200);
+        assert_eq!(cluster.owner(0), 1, "the choice prefers the holder");
         cluster.installed.clear();
         cluster.machines.remove(&1);
         cluster.give(0, Input::Row { heard: 0b101 });
