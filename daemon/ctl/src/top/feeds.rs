@@ -39,6 +39,7 @@ impl Feeds {
         feed.spawn(move |feed| {
             poll_snapshots(&Cluster { config: &config, socket: &snapshots, output }, &feed)
         })?;
+        feed.spawn(|feed| tick(&feed))?;
         feed.spawn(move |feed| follow_events(&events, &feed))?;
         feed.spawn(move |feed| poll_matrix(&matrix, &feed))?;
         feed.spawn(move |feed| poll_history(&history, &wanted, &feed))?;
@@ -93,6 +94,13 @@ fn poll_snapshots(cluster: &Cluster<'_>, feed: &Feed<News>) -> Option<()> {
     loop {
         feed.send(News::Cluster(fetch().map(Box::new).map_err(|error| Failure::from(error).message())))?;
         thread::sleep(SNAPSHOT_POLL);
+    }
+}
+
+fn tick(feed: &Feed<News>) -> Option<()> {
+    loop {
+        thread::sleep(Duration::from_secs(1));
+        feed.send(News::Tick)?;
     }
 }
 

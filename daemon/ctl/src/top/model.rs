@@ -10,6 +10,8 @@ use ringbeat_control::{ClusterSnapshot, EventRecord};
 use crate::terminal::{Pager, Row};
 
 pub(super) const EVENTS_KEPT: usize = 500;
+/// A snapshot that is so old has no verdict. The requests for the next one can take much longer to fail.
+const STALE_SECONDS: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct ClusterNews {
@@ -22,6 +24,8 @@ pub(super) struct ClusterNews {
 pub(super) enum News {
     /// Or why there is none.
     Cluster(Result<Box<ClusterNews>, String>),
+    /// A second has passed.
+    Tick,
     /// A stream begins with the events that the daemon has kept.
     Event {
         event: Box<EventRecord>,
@@ -140,6 +144,8 @@ pub(super) struct TopModel {
     pub(super) cluster: ClusterNews,
     /// Why `cluster` is no longer updated.
     pub(super) error: Option<String>,
+    /// Since its last update.
+    age_seconds: u32,
     pub(super) matrix: BTreeMap<String, NodeHearing>,
     /// With its request. It is none if that node has not answered.
     pub(super) history: Option<(MeasureRequest, Option<NodeHistory>)>,
@@ -175,6 +181,7 @@ impl TopModel {
                 addresses: BTreeMap::new(),
             },
             error: None,
+            age_seconds: 0,
             matrix: BTreeMap::new(),
             history: None,
             events: VecDeque::new(),
@@ -195,7 +202,13 @@ impl TopModel {
 
     pub(super) fn take(&mut self, news: News) {
         match news {
-            News::Cluster(Ok(cluster)) => (self.cluster, self.error) = (*cluster, None),
+            News::Cluster(Ok(cluster)) => (self.cluster, self.error, self.age_seconds) = (*cluster, None, 0),
+            News::Tick => {
+                self.age_seconds = self.age_seconds.saturating_add(1);
+                if self.age_seconds >= STALE_SECONDS {
+                    self.error.get_or_insert_with(|| "waiting for the daemon".to_owned());
+                }
+            }
             News::Cluster(Err(error)) => self.error = Some(error),
             News::Event { event, is_first } => {
                 self.events.truncate(if is_first { 0 } else { EVENTS_KEPT - 1 });

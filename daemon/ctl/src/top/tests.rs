@@ -129,3 +129,13 @@ fn no_size_and_no_name_breaks_the_screen() {
         }
     }
 }
+
+#[test]
+fn an_old_snapshot_gives_no_verdict() {
+    let mut screen = screen(3, 80, true);
+    let verdicts = [(); 3].map(|()| {
+        screen.take(News::Tick);
+        capture(&mut screen, 80, 24).starts_with("NO DATA")
+    });
+    assert_eq!(verdicts, [false, false, true]);
+}
