@@ -107,6 +107,8 @@ fn interrupted(number: u64) -> Seed {
         [Fault::Crash, Fault::Kill, Fault::Leave][seed.dice.index(3)](seed.dice.index(2) as u8);
     let outage = (seed.dice.within(1900, 2200), seed.dice.within(1, 200), fault);
     seed.story.deeds.push((2000 * MS, Deed::Restart(2)));
+    // Otherwise the wait for the holder's promise outlasts the handshake, and no view leaves the holder out.
+    seed.plan.has_ungated_clients = number % 2 == 1;
     seed.with([outage])
 }
 

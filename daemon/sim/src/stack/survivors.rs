@@ -105,6 +105,8 @@ fn mistaken_recovery(number: u64) -> Seed {
     seed.story.devices.fails = 1000;
     seed.story.deeds.push((seed.dice.within(3500, 4000) * MS, Deed::Recover(slot)));
     (seed.plan.resources, seed.plan.trouble_ns) = (1, 5000 * MS);
+    // Only a view that is announced at once can overtake the loss of the ring.
+    seed.plan.has_ungated_clients = number % 2 == 1;
     seed
 }
 

@@ -278,7 +278,7 @@ pub(crate) fn supervisor_config(
         },
         membership,
         blip_timeout_ns: 0,
-        has_ungated_clients: false,
+        has_ungated_clients: plan.has_ungated_clients,
         watchdog: WatchdogConfig {
             is_pair: matches!(plan.votes[..], [one, other] if one == other),
             ..WatchdogConfig::default()

@@ -151,6 +151,8 @@ pub(crate) struct Plan {
     pub(crate) trouble_ns: u64,
     /// Either of two nodes is quorate by itself.
     pub(crate) two_node: bool,
+    /// As with `[corosync]`: a node that still answers is left out of the view without a wait.
+    pub(crate) has_ungated_clients: bool,
     /// Who does not reach whom afterwards, for good, as [`Fault::Graph`] has it; without it all reach all.
     pub(crate) lasting: Option<u64>,
     /// Two nodes that do not reach each other on link 1.
