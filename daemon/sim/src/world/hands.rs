@@ -62,7 +62,7 @@ impl World {
         {
             self.statements.touched_ns.insert(act.key.resource.clone(), self.now_ns);
             if act.task == Task::Start {
-                self.statements.started_ns.insert(act.key.resource.clone(), self.now_ns);
+                self.statements.started_ns.insert((act.key.resource.clone(), slot), self.now_ns);
             }
         }
         let rules = [

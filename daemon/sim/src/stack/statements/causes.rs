@@ -149,9 +149,10 @@ impl IncidentHistory {
                 ));
             }
             let members: u64 = self.world.nodes[usize::from(asker)].ring().view().members;
-            let has_started: bool =
-                self.world.statements.started_ns.get(name).is_some_and(|at_ns| *at_ns > began_ns)
-                    && servers & members != 0;
+            // A node cannot know of a clone's start on the other side of a split.
+            let mut starts =
+                bits(members).filter_map(|slot| self.world.statements.started_ns.get(&(name.clone(), slot)));
+            let has_started: bool = starts.any(|at_ns| *at_ns > began_ns) && servers & members != 0;
             if has_started && changes.first().is_none_or(|last| last.ended < began) {
                 return Err(format!("the start of {name} is not mentioned"));
             }

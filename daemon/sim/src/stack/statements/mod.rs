@@ -189,6 +189,11 @@ fn statements_are_true() {
 }
 
 #[test]
+fn a_start_on_the_other_side_of_a_split_need_not_be_known() {
+    assert_eq!(history(15_008_951, Mutation::None).0, []);
+}
+
+#[test]
 fn ok_is_true_in_a_storm() {
     sweep(HISTORIES / 3, stormy_history, |number, _| stormy_history(number).1.join("\n"));
 }

@@ -41,8 +41,8 @@ pub(crate) struct Statements {
     servers: BTreeMap<String, u64>,
     /// By resource: when those last changed, or an action on it began.
     pub(crate) touched_ns: BTreeMap<String, u64>,
-    /// By resource: when its last start began.
-    pub(crate) started_ns: BTreeMap<String, u64>,
+    /// By resource and node: when its last start began.
+    pub(crate) started_ns: BTreeMap<(String, u8), u64>,
     pub(crate) false_ones: Vec<Broken>,
 }
 
