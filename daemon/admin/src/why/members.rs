@@ -132,6 +132,13 @@ impl Account {
         is_earlier_elsewhere && result == other_result && has_action(other) && !has_action(self)
     }
 
+    /// Whether another node has seen these steps within a longer change, and only that node knows what led to them.
+    fn is_unexplained_part_of(&self, other: &Self) -> bool {
+        let is_within: bool = other.begin_ms <= self.begin_ms && self.end_ms <= other.end_ms;
+        let knows_more: bool = self.lacks_evidence() && !other.lacks_evidence() && !other.is_minority;
+        other.change.seen_from != self.change.seen_from && is_within && knows_more
+    }
+
     /// Whether two nodes describe one change.
     fn is_same(&self, other: &Self) -> bool {
         let gap_ms = (self.begin_ms - other.end_ms).max(other.begin_ms - self.end_ms);
@@ -203,6 +210,10 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
         };
         if account.blames_fencing()
             && let Some(other) = accounts.iter().find(explains)
+        {
+            change.cause.clone_from(&other.change.cause);
+        } else if query.node.is_none()
+            && let Some(other) = accounts.iter().find(|other| account.is_unexplained_part_of(other))
         {
             change.cause.clone_from(&other.change.cause);
         }

@@ -102,7 +102,9 @@ fn evidence(events: &[EventRecord], install: usize, node: &str) -> Option<usize>
     // A node that is being fenced falls silent, whatever it was left out for.
     let is_silenced = |at: usize| {
         matches!(events[at].details, Event::PeerDown { .. })
-            && events[install..at].iter().any(|record| dispatches_fencing(record, node))
+            && events[install..at]
+                .iter()
+                .any(|record| dispatches_fencing(record, node) && !was_silent_before(&events[at], record))
     };
     // Without a link of its own this node cannot blame the peer.
     let alone: Option<usize> = before.clone().find(|at| events[*at].details == Event::Alone);
@@ -110,6 +112,12 @@ fn evidence(events: &[EventRecord], install: usize, node: &str) -> Option<usize>
         .or_else(|| before.filter(|at| shows_absence(&events[*at], node)).last())
         .or_else(|| after.find(|at| shows_absence(&events[*at], node) && !is_silenced(*at)))
         .or_else(|| lost_link(events, install))
+}
+
+/// Whether the silence that `down` reports began long before `other`. A node that has stalled detects a crash that late.
+fn was_silent_before(down: &EventRecord, other: &EventRecord) -> bool {
+    let heard_ns: u64 = down.evidence.heard_ns;
+    heard_ns != 0 && other.stamp_ns.saturating_sub(heard_ns) as f64 / 1e6 > EVIDENCE_DELAY_MAX_MS
 }
 
 /// The loss of an own link right before a membership. A peer that is on no other link is not reported as silent then.

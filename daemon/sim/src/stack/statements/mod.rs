@@ -194,6 +194,13 @@ fn a_start_on_the_other_side_of_a_split_need_not_be_known() {
 }
 
 #[test]
+fn a_node_that_wakes_from_a_stall_hides_no_cause() {
+    for seed in [15_013_979, 15_016_559] {
+        assert_eq!(history(seed, Mutation::None).0, [], "seed {seed}");
+    }
+}
+
+#[test]
 fn ok_is_true_in_a_storm() {
     sweep(HISTORIES / 3, stormy_history, |number, _| stormy_history(number).1.join("\n"));
 }
