@@ -73,7 +73,7 @@ fn guest_note(guests: &[&str], node_count: usize) -> String {
         _ => format!("{} are virtual machines", guests.join(", ")),
     };
     format!(
-        "{who}, so the timeout is 2 s, and a shorter stall of a host moves nothing. A reboot or a dead process does not wait \
+        "{who}, so the timeout is 2 s, and short stalls of a host move nothing. A reboot or a dead process does not wait \
          for the timeout. Give --timeout to choose another."
     )
 }
