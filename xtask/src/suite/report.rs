@@ -14,6 +14,8 @@ use super::budget::Phase;
 const SLOWEST: usize = 15;
 /// The reason of a failure can be a whole trace.
 const LINE_CHARS_MAX: usize = 240;
+/// The summary may be all that is kept of a run, so it shows more of a failure that counts.
+const REASON_CHARS_MAX: usize = 600;
 
 /// Tests that passed, failed and were skipped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -88,7 +90,8 @@ struct Results {
     phases: Vec<String>,
     /// Seconds and name of each test.
     times: Vec<(f64, String)>,
-    failed: Vec<String>,
+    /// Name and reason of each failure. A test that also failed its rerun has two.
+    failed: Vec<(String, String)>,
     /// Tests that failed during a stall and passed their reruns, each with that stall.
     repeated: Vec<String>,
     /// Findings that fail nothing.
@@ -105,7 +108,7 @@ impl Report {
         let started = Instant::now();
         let tally = run().unwrap_or_else(|error| {
             println!("FAILED {name}: {error:#}");
-            self.failed(name);
+            self.failed(name, &format!("{error:#}"));
             Tally::of_one(false)
         });
         let count = if tally == Tally::default() { String::new() } else { format!("  {tally}") };
@@ -129,8 +132,8 @@ impl Report {
         self.results().times.push((seconds, test.to_owned()));
     }
 
-    fn failed(&self, test: &str) {
-        self.results().failed.push(test.to_owned());
+    fn failed(&self, test: &str, reason: &str) {
+        self.results().failed.push((test.to_owned(), reason.chars().take(REASON_CHARS_MAX).collect()));
     }
 
     /// Takes note of `ok NAME (1.2 s)`, and of `FAILED`, `skipped` and `repeated` with `NAME: ...`, and of `note: ...`.
@@ -145,7 +148,7 @@ impl Report {
                     self.took(rest.rsplit_once(" (").map_or(name, |(title, _)| title.trim()), seconds)
                 });
             }
-            "FAILED" if !rest.contains(" again: ") => self.failed(name),
+            "FAILED" => self.failed(name, rest.split_once(": ").map_or("", |(_, reason)| reason)),
             "skipped" => {
                 let reason = rest.split_once(": ").map_or(rest, |(_, reason)| reason);
                 let is_denied =
@@ -155,7 +158,7 @@ impl Report {
             }
             "repeated" => {
                 let mut results = self.results();
-                results.failed.retain(|failed| failed != name);
+                results.failed.retain(|(failed, _)| failed != name);
                 results.repeated.push(line.chars().take(LINE_CHARS_MAX).collect());
             }
             "note:" => self.results().notes.push(line.chars().take(LINE_CHARS_MAX).collect()),
@@ -184,7 +187,7 @@ impl Results {
         lines.push("== phases and their budgets (several run at once)".to_owned());
         lines.extend(self.phases.iter().cloned());
         lines.extend(self.notes.iter().cloned());
-        lines.extend(self.failed.iter().map(|name| format!("failed: {name}")));
+        lines.extend(self.failed.iter().map(|(name, reason)| format!("failed: {name}: {reason}")));
         lines.extend(self.total.objections(in_ci));
         lines.extend(self.skipped.iter().map(|(reason, count)| format!("skipped {count}: {reason}")));
         lines.extend(self.repeated.iter().cloned());
@@ -237,6 +240,15 @@ mod tests {
         report.phase(crate::suite::budget::E2E, || Ok(Tally::of_one(true)));
         assert!(report.results().summary(true).contains("\nnote: new seed failed\n"));
         assert!(report.finish(true));
+    }
+
+    #[test]
+    fn the_summary_says_why_a_test_and_its_rerun_failed() {
+        let report = Report::default();
+        report.read_line("FAILED a/b: late by 3 ms");
+        report.read_line("FAILED a/b again: n1: no answer");
+        let summary = report.results().summary(true);
+        assert!(summary.contains("failed: a/b: late by 3 ms\nfailed: a/b: n1: no answer\n"), "{summary}");
     }
 
     #[test]
