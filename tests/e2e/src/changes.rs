@@ -96,8 +96,7 @@ fn nodes(ctx: &mut Ctx) -> Result<()> {
     is_done(&lab, &OLD, 3)?;
     watch.one_holder()?;
     ensure!(holder(&lab)? == held, "the address has moved");
-    let silent_ms = watch.prober.longest_unanswered_ns() / 1_000_000;
-    ensure!(silent_ms <= SILENCE_MS, "nobody answered for {silent_ms} ms");
+    watch.no_silence_above(SILENCE_MS)?;
     watch.judge(lab)
 }
 
@@ -174,8 +173,7 @@ fn witness(ctx: &mut Ctx) -> Result<()> {
     is_done(&lab, &OLD, 3)?;
     watch.one_holder()?;
     ensure!(holder(&lab)? == held, "the address has moved");
-    let silent_ms = watch.prober.longest_unanswered_ns() / 1_000_000;
-    ensure!(silent_ms <= SILENCE_MS, "nobody answered for {silent_ms} ms");
+    watch.no_silence_above(SILENCE_MS)?;
     ctx.step("the holder's daemon dies");
     lab.node(&held)?.kill()?;
     let other = if held == "n1" { "n2" } else { "n1" };

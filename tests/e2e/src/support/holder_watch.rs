@@ -2,19 +2,21 @@
 
 use std::fmt::Write as _;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ringbeat_lab::{
     Lab, LabSpec, Node, ProcessState, StartOptions,
     bench::{
         failover::{Tenures, services::apply},
+        machine::{Machine, explained_ms},
         prober::{Prober, probed},
     },
     boottime_ns,
+    sys::clock::is_guest,
 };
 
 use super::{
     commands::ringbeat,
-    expect::{PATIENCE, client, quiet, status, wait, wait_or_broken},
+    expect::{LAN_INTERVAL_MS, PATIENCE, client, quiet, status, wait, wait_or_broken},
     floating_ip::holder,
     node_config::{configure, hand_over, is_done},
     resources::{double, runs_on},
@@ -25,13 +27,32 @@ use crate::{Broken, Ctx};
 pub(crate) struct Watch {
     pub(crate) tenures: Tenures,
     pub(crate) prober: Prober,
+    /// None in a guest, whose emulated processor would seem to stall all the time.
+    machine: Option<Machine>,
 }
 
 impl Watch {
     pub(crate) fn on(lab: &Lab) -> Result<Self> {
         let tenures = Tenures::watch(0, false);
         tenures.refresh(lab)?;
-        Ok(Self { tenures, prober: Prober::watch(lab, probed(lab)?)? })
+        let machine: Option<Machine> = (!is_guest()).then(Machine::watch_coarsely).transpose()?;
+        Ok(Self { tenures, prober: Prober::watch(lab, probed(lab)?)?, machine })
+    }
+
+    /// Fails if the address was silent for longer than `most_ms` at `lan`. A stall of the machine ends leases, so it is
+    /// taken off the one silence that it overlaps.
+    pub(crate) fn no_silence_above(&self, most_ms: u64) -> Result<()> {
+        for silence in self.prober.silences().context("nobody ever answered")? {
+            let silent_ms: u64 = (silence.end - silence.start) / 1_000_000;
+            let stall_ms: Option<f64> =
+                self.machine.as_ref().and_then(|machine| machine.stalled_ms(silence.start, silence.end));
+            ensure!(
+                silent_ms <= most_ms + explained_ms(stall_ms, LAN_INTERVAL_MS) as u64,
+                "nobody answered for {silent_ms} ms, in which the machine stalled for {:.0} ms",
+                stall_ms.unwrap_or(0.0)
+            );
+        }
+        Ok(())
     }
 
     /// A node's daemon is started, and its gates are watched from then on.
@@ -180,7 +201,7 @@ impl Serving {
         }
         let silent_ms = self.watch.prober.longest_unanswered_ns() / 1_000_000;
         println!("- the longest silence so far is {silent_ms} ms");
-        ensure!(silent_ms <= SILENCE_MS, "the address did not answer for {silent_ms} ms");
+        self.watch.no_silence_above(SILENCE_MS)?;
         let mut starts = 0;
         for name in &NAMES[..2] {
             let node = self.lab.node(name)?;

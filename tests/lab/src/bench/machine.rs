@@ -79,6 +79,15 @@ pub fn beats_within(mut stalls: Vec<Stall>, interval_ms: f64) -> u64 {
     periods.iter().map(|period| (period.end - period.start) / (interval_ms * 1e6) as u64).sum()
 }
 
+/// How much of an outage a stall during it explains: its length and, if it has cost a heartbeat, one interval to regain the
+/// lease.
+pub fn explained_ms(stall_ms: Option<f64>, interval_ms: f64) -> f64 {
+    match stall_ms {
+        Some(stall_ms) if stall_ms >= interval_ms => stall_ms + interval_ms,
+        stall_ms => stall_ms.unwrap_or(0.0),
+    }
+}
+
 /// What is told of the machine beside each result.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct MachineReport {

@@ -11,6 +11,7 @@ use std::{
     collections::HashSet,
     io::ErrorKind,
     net::Ipv4Addr,
+    ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU16, Ordering},
@@ -194,11 +195,14 @@ impl Prober {
     /// While the machine stands still nothing is asked, and what is answered late is answered: so this is the address's
     /// own silence. The newest requests, whose answers may be on their way, do not count.
     pub fn longest_unanswered_ns(&self) -> u64 {
-        let answers = self.answers();
-        let Some(newest_ns) = answers.iter().map(|answer| answer.sent_ns).max() else { return u64::MAX };
-        let answered: HashSet<u64> = answers.iter().map(|answer| answer.sent_ns).collect();
-        let asked = self.log().asked.clone();
-        longest_unanswered_ns(asked.into_iter().filter(|sent_ns| *sent_ns <= newest_ns), &answered)
+        self.silences().map_or(u64::MAX, |silences| longest_ns(&silences))
+    }
+
+    /// All such times, by the boot-time clock. `None` if nobody has ever answered.
+    pub fn silences(&self) -> Option<Vec<Range<u64>>> {
+        let answered: HashSet<u64> = self.answers().iter().map(|answer| answer.sent_ns).collect();
+        let asked: Vec<u64> = self.log().asked.clone();
+        (!answered.is_empty()).then(|| silences(&asked, &answered))
     }
 
     /// How many requests no node has answered, of those before the newest answer.
@@ -251,16 +255,21 @@ impl Drop for Prober {
     }
 }
 
-fn longest_unanswered_ns(asked: impl Iterator<Item = u64>, answered: &HashSet<u64>) -> u64 {
-    let (mut longest_ns, mut since_ns) = (0, None);
-    for sent_ns in asked {
-        if answered.contains(&sent_ns) {
-            longest_ns = longest_ns.max(since_ns.take().map_or(0, |since_ns| sent_ns - since_ns));
-        } else {
+/// A silence that no answer has ended yet is left out.
+fn silences(asked: &[u64], answered: &HashSet<u64>) -> Vec<Range<u64>> {
+    let (mut silences, mut since_ns) = (Vec::new(), None);
+    for &sent_ns in asked {
+        if !answered.contains(&sent_ns) {
             since_ns.get_or_insert(sent_ns);
+        } else if let Some(since_ns) = since_ns.take() {
+            silences.push(since_ns..sent_ns);
         }
     }
-    longest_ns
+    silences
+}
+
+fn longest_ns(periods: &[Range<u64>]) -> u64 {
+    periods.iter().map(|period| period.end - period.start).max().unwrap_or(0)
 }
 
 /// Both are in order. What still waits does not count.
@@ -418,7 +427,7 @@ mod tests {
     #[test]
     fn silence_is_what_was_asked_and_not_answered() {
         let longest = |asked: &[u64], answered: &[u64]| {
-            longest_unanswered_ns(asked.iter().copied(), &answered.iter().copied().collect())
+            longest_ns(&silences(asked, &answered.iter().copied().collect()))
         };
         assert_eq!(longest(&[1, 2, 3, 900, 901], &[1, 2, 3, 900, 901]), 0, "nothing was asked in between");
         assert_eq!(longest(&[1, 2, 3, 4, 5, 6], &[1, 4, 6]), 2);

@@ -91,14 +91,10 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// The outages in ms that exceed `most_ms` by more than a stall during them explains: its length and, if it has cost a
-    /// heartbeat, one interval to regain the lease.
+    /// The outages in ms that exceed `most_ms` by more than a stall during them explains.
     pub fn unexcused_above(&self, most_ms: f64, interval_ms: f64) -> Vec<f64> {
         let is_too_long = |outlier: &&Outlier| {
-            let waived_ms: f64 = match outlier.stall_in_silence_ms {
-                Some(stall_ms) if stall_ms >= interval_ms => stall_ms + interval_ms,
-                stall_ms => stall_ms.unwrap_or(0.0),
-            };
+            let waived_ms: f64 = super::machine::explained_ms(outlier.stall_in_silence_ms, interval_ms);
             outlier.gaps.unanswered_ms > most_ms + waived_ms
         };
         self.outliers.iter().filter(is_too_long).map(|outlier| outlier.gaps.unanswered_ms).collect()

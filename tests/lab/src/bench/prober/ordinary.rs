@@ -18,7 +18,7 @@ use rustix::{
     time::clock_gettime,
 };
 
-use super::{Answer, CLIENT, EVERY_NS, HEADERS, IDENTIFIER, after, echo, echo_reply, longest_unanswered_ns};
+use super::{Answer, CLIENT, EVERY_NS, HEADERS, IDENTIFIER, after, echo, echo_reply, longest_ns, silences};
 use crate::{Lab, PacketSocket, boottime_ns, sys::sched::enter_fifo};
 
 /// Above busy loops and below the daemons, whose pace is measured.
@@ -128,7 +128,8 @@ impl PingLog {
     pub(crate) fn longest_unanswered_ns(&self, since_ns: u64) -> u64 {
         let answered = self.answers.iter().map(|answer| answer.sent_ns);
         let answered: HashSet<u64> = answered.chain(self.sent_ns.last().copied()).collect();
-        longest_unanswered_ns(self.sent_ns.iter().copied().filter(|sent_ns| *sent_ns >= since_ns), &answered)
+        let asked: Vec<u64> = self.sent_ns.iter().copied().filter(|sent_ns| *sent_ns >= since_ns).collect();
+        longest_ns(&silences(&asked, &answered))
     }
 }
 
