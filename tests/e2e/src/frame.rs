@@ -29,10 +29,12 @@ use crate::{
 
 /// The shortest stall that permits a rerun, as a part of the lab's timeout. Half a timeout can end a lease.
 const STALL_TIMEOUTS_MIN: f64 = 0.5;
-/// A long test meets short stalls by chance, so the stall must also be this part of its run time.
+/// A long test meets short stalls by chance, so a stall shorter than the timeout must also be this part of its run time.
 const STALL_SHARE_MIN: f64 = 0.002;
 /// How often a repeated test must pass.
 const RERUNS: u32 = 2;
+/// How many of its reruns may fail, each during a stall of its own. Stalls come in bursts.
+const STALLED_RERUNS_MAX: u32 = 2;
 /// If more tests fail than this, it is not the machine.
 const UNSTEADY_MAX: usize = 5;
 /// What labs of tests are called: the prefix, the runner's pid, the number of the run: no two of one name at a time.
@@ -120,11 +122,13 @@ impl E2eArgs {
     }
 }
 
-/// The first run of a test.
+/// One run of a test.
 struct TestRun {
     test: &'static Test,
     lab: String,
     verdict: Verdict,
+    /// The output to show.
+    shown: String,
     /// The machine's longest stall meanwhile.
     stall_ms: f64,
     took_ms: f64,
@@ -133,44 +137,69 @@ struct TestRun {
 
 impl TestRun {
     fn first(args: &E2eArgs, number: usize, test: &'static Test, machine: Option<&Machine>) -> Result<Self> {
-        let (lab, begin_ns) = (format!("{PREFIX}.{}.{number}", std::process::id()), boottime_ns());
-        let TestOutcome { verdict, shown, lab_timeout } = execute(args, test, &lab)?;
-        let verdict = match verdict {
-            Verdict::Skipped(reason) if env::var("CI").is_ok_and(|value| value == "true") => {
-                Verdict::Broken(format!("must not be skipped under CI: {reason}"))
-            }
-            verdict => verdict,
-        };
-        let (name, end_ns) = (test.name, boottime_ns());
-        let stall_ms = machine.and_then(|it| it.stalled_ms(begin_ns, end_ns)).unwrap_or(0.0);
-        match &verdict {
-            Verdict::Passed => println!("{shown}ok {name} ({:.1} s)", (end_ns - begin_ns) as f64 / 1e9),
-            Verdict::Skipped(reason) => println!("{shown}skipped {name}: {reason}"),
-            Verdict::Failed(reason) | Verdict::Broken(reason) => {
-                println!("{shown}  longest stall of the machine: {stall_ms:.0} ms\nFAILED {name}: {reason}");
-            }
+        let mut run: Self =
+            Self::of(args, format!("{PREFIX}.{}.{number}", std::process::id()), test, machine)?;
+        if let Verdict::Skipped(reason) = &run.verdict
+            && env::var("CI").is_ok_and(|value| value == "true")
+        {
+            run.verdict = Verdict::Broken(format!("must not be skipped under CI: {reason}"));
         }
-        Ok(Self { test, lab, verdict, stall_ms, took_ms: (end_ns - begin_ns) as f64 / 1e6, lab_timeout })
+        let (name, shown) = (test.name, &run.shown);
+        match &run.verdict {
+            Verdict::Passed => println!("{shown}ok {name} ({:.1} s)", run.took_ms / 1e3),
+            Verdict::Skipped(reason) => println!("{shown}skipped {name}: {reason}"),
+            Verdict::Failed(reason) | Verdict::Broken(reason) => run.print_failure(name, reason),
+        }
+        Ok(run)
     }
 
-    /// Repeats a test that failed during a stall. It has passed if every rerun passes.
-    fn reconsider(&mut self, mut rerun: impl FnMut(&Test, &str) -> Result<TestOutcome>) -> Result<()> {
+    fn of(args: &E2eArgs, lab: String, test: &'static Test, machine: Option<&Machine>) -> Result<Self> {
+        let begin_ns: u64 = boottime_ns();
+        let TestOutcome { verdict, shown, lab_timeout } = execute(args, test, &lab)?;
+        let end_ns: u64 = boottime_ns();
+        let stall_ms: f64 = machine.and_then(|machine| machine.stalled_ms(begin_ns, end_ns)).unwrap_or(0.0);
+        Ok(Self {
+            test,
+            lab,
+            verdict,
+            shown,
+            stall_ms,
+            took_ms: (end_ns - begin_ns) as f64 / 1e6,
+            lab_timeout,
+        })
+    }
+
+    fn print_failure(&self, title: &str, reason: &str) {
+        println!("{}FAILED {title}: (longest stall {:.0} ms) {reason}", self.shown, self.stall_ms);
+    }
+
+    /// Repeats a test that failed during a stall, until it has passed twice or a failure counts.
+    fn reconsider(&mut self, mut rerun: impl FnMut(&'static Test, String) -> Result<Self>) -> Result<()> {
         let Self { test, lab, verdict: Verdict::Failed(reason), stall_ms, .. } = &*self else {
             return Ok(());
         };
         if !self.has_stalled() {
             return Ok(());
         }
-        for number in 1..=RERUNS {
-            let TestOutcome { verdict, shown, .. } = rerun(test, &format!("{lab}.{number}"))?;
-            if let Verdict::Failed(reason) | Verdict::Broken(reason) | Verdict::Skipped(reason) = verdict {
-                println!("{shown}FAILED {} again: {reason}", test.name);
-                return Ok(());
+        let (mut passes, mut stalled_reruns): (u32, u32) = (0, 0);
+        while passes < RERUNS {
+            let run: Self = rerun(test, format!("{lab}.{}", passes + stalled_reruns + 1))?;
+            match &run.verdict {
+                Verdict::Passed => passes += 1,
+                Verdict::Failed(_) if run.has_stalled() && stalled_reruns < STALLED_RERUNS_MAX => {
+                    stalled_reruns += 1;
+                }
+                Verdict::Failed(reason) | Verdict::Broken(reason) | Verdict::Skipped(reason) => {
+                    run.print_failure(&format!("{} again", test.name), reason);
+                    return Ok(());
+                }
             }
         }
         println!(
-            "repeated {}: the machine stalled for {stall_ms:.0} ms, and it failed with: {reason}",
-            test.name
+            "repeated {}: {} of {} runs failed during a stall; the first, of {stall_ms:.0} ms, with: {reason}",
+            test.name,
+            1 + stalled_reruns,
+            1 + stalled_reruns + passes
         );
         self.verdict = Verdict::Passed;
         Ok(())
@@ -178,9 +207,10 @@ impl TestRun {
 
     fn has_stalled(&self) -> bool {
         let Some(timeout) = self.lab_timeout else { return false };
-        let can_end_a_lease: bool = self.stall_ms >= STALL_TIMEOUTS_MIN * timeout.as_micros() as f64 / 1e3;
+        let timeout_ms: f64 = timeout.as_micros() as f64 / 1e3;
+        let can_end_a_lease: bool = self.stall_ms >= STALL_TIMEOUTS_MIN * timeout_ms;
         let is_beyond_chance: bool = self.stall_ms >= STALL_SHARE_MIN * self.took_ms;
-        can_end_a_lease && is_beyond_chance
+        self.stall_ms >= timeout_ms || can_end_a_lease && is_beyond_chance
     }
 
     const fn has_failed(&self) -> bool {
@@ -211,7 +241,9 @@ pub(crate) fn run(args: &E2eArgs) -> Result<ExitCode> {
     runs.extend(in_parallel(1, alone, first)?);
     // Whoever repeats tests, or keeps their labs, looks for the failures.
     if args.repeat == 1 && !args.keep && runs.iter().filter(|run| run.has_failed()).count() <= UNSTEADY_MAX {
-        runs.iter_mut().try_for_each(|run| run.reconsider(|test, lab| execute(args, test, lab)))?;
+        for run in &mut runs {
+            run.reconsider(|test, lab| TestRun::of(args, lab, test, machine.as_ref()))?;
+        }
     }
     let count = |is: fn(&TestRun) -> bool| runs.iter().filter(|run| is(run)).count();
     let stalled = count(TestRun::has_stalled);
@@ -264,7 +296,8 @@ mod tests {
     fn stalled(stall_ms: f64, timeout_ms: Option<u64>) -> TestRun {
         let lab_timeout = timeout_ms.map(Duration::from_millis);
         let test = groups().next().unwrap();
-        TestRun { test, lab: String::new(), verdict: Verdict::Passed, stall_ms, took_ms: 1e3, lab_timeout }
+        let (lab, shown) = (String::new(), String::new());
+        TestRun { test, lab, verdict: Verdict::Passed, shown, stall_ms, took_ms: 1e3, lab_timeout }
     }
 
     #[test]
@@ -278,14 +311,27 @@ mod tests {
         let is_excused = |verdict, (stall_ms, took_ms), reruns: &[Verdict]| {
             let mut run = TestRun { verdict, took_ms, ..stalled(stall_ms, Some(20)) };
             let mut reruns = reruns.iter().cloned();
-            run.reconsider(|_, _| Ok(reruns.next().expect("no further rerun").into())).unwrap();
+            let mut rerun = || TestRun { verdict: reruns.next().unwrap(), ..stalled(0.0, Some(20)) };
+            run.reconsider(|_, _| Ok(rerun())).unwrap();
             !run.has_failed()
         };
         let failed = || Verdict::Failed("late".into());
         assert!(is_excused(failed(), (10.0, 3e3), &[Verdict::Passed, Verdict::Passed]));
-        assert!(!is_excused(failed(), (9.9, 1e3), &[]) && !is_excused(failed(), (100.0, 90e3), &[]));
+        assert!(!is_excused(failed(), (9.9, 1e3), &[]) && !is_excused(failed(), (19.0, 90e3), &[]));
+        assert!(is_excused(failed(), (20.0, 90e3), &[Verdict::Passed, Verdict::Passed]));
         assert!(!is_excused(Verdict::Broken("two holders".into()), (1e3, 3e3), &[]));
         assert!(!is_excused(failed(), (1e3, 3e3), &[Verdict::Passed, failed()]));
         assert!(!is_excused(failed(), (1e3, 3e3), &[Verdict::Skipped("no agent".into())]));
+    }
+
+    #[test]
+    fn two_reruns_may_fail_during_stalls_of_their_own() {
+        let failed = || TestRun { verdict: Verdict::Failed("late".into()), ..stalled(30.0, Some(20)) };
+        let is_excused = |failures: usize| {
+            let (mut run, mut reruns) = (failed(), std::iter::repeat_with(failed).take(failures));
+            run.reconsider(|_, _| Ok(reruns.next().unwrap_or_else(|| stalled(0.0, Some(20))))).unwrap();
+            !run.has_failed()
+        };
+        assert!(is_excused(2) && !is_excused(3));
     }
 }
