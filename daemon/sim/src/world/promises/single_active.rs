@@ -101,9 +101,9 @@ pub(crate) fn judge(
     let may_overlap = world.facts.episode.doubled.contains(name) && name.parse::<IpAddr>().is_err()
         || world.facts.accepts(|it| it.resources.iter().any(is_unfenced))
         || name.parse::<IpAddr>().is_err() && !keeps_resources(world, world.facts.desired()?);
-    let is_left_out = (world.facts.episode.impaired | world.facts.episode.cut | world.facts.episode.starved)
-        & (1 << one | 1 << other)
-        != 0;
+    let episode = &world.facts.episode;
+    let left_out: u64 = episode.impaired | episode.cut | episode.starved | episode.interrupted;
+    let is_left_out = left_out & (1 << one | 1 << other) != 0;
     (heard_ns > NOTICE_NS && !Exemption::UnprotectedOverlap.excuses(may_overlap && is_left_out)).then(|| {
         (
             "double_while_heard",
