@@ -1,20 +1,21 @@
 //! All members of a view know the same after the same messages, if they have the same configuration.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ringbeat_common::view::View;
 use ringbeat_core::failover::Version;
 use ringbeat_core::node::controller::Controller;
 use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::Moment;
+use ringbeat_core::policy::desired::{Desired, Moment};
 use ringbeat_core::policy::status::{Instance, NodeState};
 
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::World;
 
-/// By the view, the number of messages and the configuration: the first node to get there, and its status.
-pub(crate) type Statuses = BTreeMap<(View, u64, Version), (u8, Status)>;
+/// By the view, the number of messages and the configuration: the first node to get there, its status and its configuration.
+pub(crate) type Statuses = BTreeMap<(View, u64, Version), (u8, Status, Arc<Desired>)>;
 
 /// A controller has taken a message.
 pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
@@ -38,9 +39,14 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
     if Exemption::LocalStatus.excuses(is_unconfirmed) {
         return None;
     }
-    let (first, before) = world.upper.statuses.entry(place).or_insert_with(|| (slot, status.clone()));
+    let desired: &Arc<Desired> = controller.desired()?;
+    let (first, before, first_desired) =
+        world.upper.statuses.entry(place).or_insert_with(|| (slot, status.clone(), Arc::clone(desired)));
+    // After a graceful restart, the uncommitted write of fail counts that has replaced a committed one stands in for it.
+    let has_other_failures = || first_desired.notes.memory.failures != desired.notes.memory.failures;
     (*before != status
-        && !Exemption::LocalStatus.excuses(shared(before, controller) == shared(&status, controller)))
+        && !Exemption::LocalStatus
+            .excuses(shared(before, controller) == shared(&status, controller) || has_other_failures()))
     .then(|| ("same_status", format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}")))
 }
 
