@@ -124,8 +124,11 @@ impl ClusterStatus {
     fn take_update(&mut self, from: u8, heard: u64, update: Update, context: &NodeContext) {
         let routine: Option<RoutineUpdate> = self.routine(from, &update, context);
         let told: Option<Told> = self.journal.update(from, &update, is_anonymous(&update.key, context));
+        // A new score of a failed instance is no further failure.
+        let is_score: bool = self.book.is_score(from, &update);
         if let Some(told) = told
             && routine.is_none()
+            && !is_score
         {
             self.events.push_back(StatusEvent::Told(told));
         }
@@ -139,7 +142,7 @@ impl ClusterStatus {
             is_active: update.record.is_active(),
             routine,
             is_unprobed: is_outdated && update.ended == Some((Task::Stop, true)),
-            is_score: self.book.is_score(from, &update),
+            is_score,
             is_progress: self.book.is_first_failure(from, &update) || is_rechecked(&self.book, from, &update),
         }));
         self.book.update(from, heard, update);
