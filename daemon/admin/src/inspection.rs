@@ -16,6 +16,9 @@ use crate::resource_index::{ResourceIndex, predecessors};
 /// The first line of a text for `inspect` that release 0.2 would accept and then be unable to run. It refuses this unknown key.
 pub const NEEDS_RELEASE_0_3: &str = "needs_release_0_3 = true\n";
 
+/// The same for a primary that the lease protects, with which release 0.4 would run no resource at all.
+pub const NEEDS_LEASED_PRIMARIES: &str = "needs_leased_primaries = true\n";
+
 /// The hint of a finding about a program that does not exist. All releases send this text.
 pub const MISSING_FILE: &str = "install it, or ban the resource from this node";
 /// The same for an interface.
@@ -67,7 +70,8 @@ pub fn request(
     }
     let wanted = Desired { migration: after.migration.clone(), ..wanted };
     Ok(Some(format!(
-        "{}{}",
+        "{}{}{}",
+        if adds_leased_primary(before, after) { NEEDS_LEASED_PRIMARIES } else { "" },
         if is_newer { NEEDS_RELEASE_0_3 } else { "" },
         text_of(&wanted, &after.cluster)?
     )))
@@ -96,14 +100,16 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
     let resources = after.resources.iter().map(|resource| {
         let mut whole = after.whole(resource).into_owned();
         // It decides whether a node needs a gate for it, and may come from a group or the defaults.
-        whole.meta.fence = whole.meta.fence.or(crate::edits::effective(after, &resource.name).fence);
+        if whole.kind != Some(Kind::Ocf) {
+            whole.meta.fence = whole.meta.fence.or(crate::edits::effective(after, &resource.name).fence);
+        }
         whole
     });
     let resources = resources.filter(|resource| {
         same_resource(&resource.name).is_none_or(|known| {
             let known = before.whole(known);
-            (&known.kind, &known.agent, &known.parameters)
-                != (&resource.kind, &resource.agent, &resource.parameters)
+            (&known.kind, &known.agent, &known.parameters, known.has_leased_primary())
+                != (&resource.kind, &resource.agent, &resource.parameters, resource.has_leased_primary())
         })
     });
     let devices = after.fence_devices.iter().filter(|device| !before.fence_devices.contains(device));
@@ -140,6 +146,13 @@ pub fn needs_upgraded_nodes(before: &Desired, after: &Desired) -> bool {
         || before.agent_environment.is_empty() && !after.agent_environment.is_empty()
         || !uses(before) && uses(after)
         || !needs_release_0_3(before) && needs_release_0_3(after)
+        || adds_leased_primary(before, after)
+}
+
+/// An absent node may also still run that resource without a gate.
+fn adds_leased_primary(before: &Desired, after: &Desired) -> bool {
+    let known: BTreeSet<&str> = before.leased_primaries().collect();
+    after.leased_primaries().any(|name| !known.contains(name))
 }
 
 fn needs_release_0_3(desired: &Desired) -> bool {

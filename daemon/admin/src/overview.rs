@@ -422,8 +422,10 @@ impl Scene<'_> {
         let Status { quorate, majority, pair, nodes, .. } = self.status;
         let is_closed = !quorate || !majority || nodes.iter().any(|it| it.name == instance.node && it.silent);
         let is_leased = || {
-            let kind = self.index.resource(self.name).and_then(|resource| self.desired.whole(resource).kind);
-            self.desired.fence(kind, self.index.meta(self.name).fence, *pair) == Fence::Lease
+            self.index.resource(self.name).is_some_and(|resource| {
+                let said: Option<Fence> = self.index.meta(self.name).fence;
+                self.desired.fence_of(&self.desired.whole(resource), said, *pair) == Fence::Lease
+            })
         };
         is_closed && !instance.unleased && is_leased()
     }

@@ -14,6 +14,7 @@ use crate::agent::secrets::Secrets;
 use crate::agent::systemd::UnitDeaths;
 use crate::agent::{self, Call, Refusal};
 use crate::home::{Home, MONITOR_END};
+use crate::leased_agent;
 use crate::metadata::Metadata;
 use crate::order::{Action, Agent, Code, Order, Outcome, RESOURCE_NAME_MAX, Report};
 use crate::process::Exit;
@@ -275,7 +276,17 @@ impl Desk {
                 self.end_reboot(lane, order, recalled).await
             }
             _ => {
-                let outcome = self.call(lane, order, recalled).await;
+                if order.is_gated
+                    && order.action == Action::Start
+                    && timeout(order.timeout, lane.home.orphans.await_observer()).await.is_err()
+                {
+                    let reason = "the gates on this node's interfaces were not attached in time".to_owned();
+                    return Outcome { code: Code::TimedOut, reason, ..self.cancelled(order) };
+                }
+                let mut outcome = self.call(lane, order, recalled).await;
+                if matches!(order.agent, Agent::Ocf { .. }) {
+                    leased_agent::after_action(&lane.home, order, &mut outcome, &self.teller).await;
+                }
                 let is_gone = order.action == Action::Stop && outcome.code == Code::Success;
                 if is_gone || outcome.code == Code::NotRunning {
                     lane.home.tidy();

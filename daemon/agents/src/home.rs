@@ -132,12 +132,23 @@ impl Home {
     /// The processes that an agent has left running, without their descendants. What a monitor has left is no part of the service.
     pub(crate) fn main_processes(&self) -> Vec<i32> {
         let runs = self.places.iter().flat_map(Places::all).flat_map(|path| Cgroup::children(path));
-        let is_monitor = |run: &Cgroup| run.path().to_str().is_some_and(|path| path.ends_with(MONITOR_END));
         let pids: Vec<i32> = runs.filter(|run| !is_monitor(run)).flat_map(|run| run.pids()).collect();
         let all: BTreeSet<i32> = pids.iter().copied().collect();
         // The kernel lists a cgroup's processes in the order in which they have joined it.
         let oldest = pids.into_iter().take(SCANNED_MAX);
         oldest.filter(|pid| parent_of(*pid).is_some_and(|parent| !all.contains(&parent))).collect()
+    }
+
+    /// The cgroups behind the gate in which an agent has left processes, without those of monitors.
+    pub(crate) fn gated_runs(&self) -> Vec<Cgroup> {
+        let runs =
+            self.places.iter().flat_map(|places| &places.gated).flat_map(|path| Cgroup::children(path));
+        runs.filter(|run| !is_monitor(run) && run.is_populated()).collect()
+    }
+
+    /// Whether a process that an agent has started is outside the gate.
+    pub(crate) fn runs_in_the_open(&self) -> bool {
+        self.places.as_ref().is_some_and(|places| populated(&places.open))
     }
 
     /// Whether no process of the resource is left.
@@ -151,4 +162,8 @@ impl Home {
             Cgroup::remove_if_empty(path);
         }
     }
+}
+
+fn is_monitor(run: &Cgroup) -> bool {
+    run.path().to_str().is_some_and(|path| path.ends_with(MONITOR_END))
 }

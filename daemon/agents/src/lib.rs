@@ -25,6 +25,7 @@ mod exit_watch;
 mod foreign;
 mod home;
 mod kill_fallback;
+mod leased_agent;
 pub mod listeners;
 pub mod metadata;
 mod order;

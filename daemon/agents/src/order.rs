@@ -314,6 +314,11 @@ pub enum Report {
     Outcome(Outcome),
     /// What an agent has set while it ran, in order; before its outcome, and for each run of a monitor.
     Attributes(Vec<Attribute>),
+    /// An OCF agent has found its lease-protected resource running outside the gate. It comes before that action's outcome.
+    Escaped {
+        /// Which.
+        resource: String,
+    },
     /// The main process of a service has ended, and nobody had asked for it.
     Died {
         /// Which.

@@ -78,6 +78,14 @@ impl Orphans {
         }
     }
 
+    /// The same for a cgroup that may be known already.
+    pub(crate) fn note_once(&self, cgroup: &Cgroup) {
+        let is_known: bool = cgroup.id().is_some_and(|id| self.lives.borrow().contains(&id));
+        if !is_known {
+            self.note(cgroup);
+        }
+    }
+
     /// No process of it is left: comes back when no connection is either.
     ///
     /// # Errors

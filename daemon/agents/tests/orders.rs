@@ -1,10 +1,12 @@
 //! What holds for every order, whatever its agent does: with an agent that hangs, floods, dies and leaves things behind.
 
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use crate::common::{MONITOR, PATIENCE, Stand, count_processes, is_alive, now_ns, odd_stand, until};
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Every, OUTPUT_MAX, Order, Report, Service};
+use rustix::process::{Pid, Signal, kill_process};
 
 fn odd(stand: &Stand, resource: &str, action: Action, does: &str) -> Order {
     let agent = Agent::Ocf { provider: "ringbeat".to_owned(), kind: "Odd".to_owned() };
@@ -144,6 +146,54 @@ fn who_ends_in_time_leaves_what_it_started() {
     assert_eq!(stand.run(gated).code, Code::Success);
     assert_eq!([true, false].map(|is_gated| count_processes(&stand.cgroup("a", is_gated))), [1, 1]);
     assert_eq!((stand.tree.running(), stand.tree.is_in_the_open("a")), (vec!["a".to_owned()], true));
+}
+
+#[test]
+fn a_leased_resource_without_a_process_behind_the_gate_has_escaped() {
+    let Some(stand) = odd_stand() else { return };
+    let run = |action, does| {
+        let order = with(odd(&stand, "a", action, does), "pid_file", &stand.path("pid").to_string_lossy());
+        let outcome = stand.run(Order { is_gated: true, ..with(order, "code", "0") });
+        let is_escape = |report: &Report| matches!(report, Report::Escaped { .. });
+        (outcome, stand.others.take().iter().any(is_escape))
+    };
+    let (outcome, _) = run(Action::Start, "exit");
+    assert!(
+        outcome.code == Code::Generic && outcome.reason.contains("no process behind the gate"),
+        "{outcome:?}"
+    );
+    let (outcome, has_escaped) = run(MONITOR, "exit");
+    assert!(outcome.code == Code::Success && has_escaped);
+    for (action, does) in [(Action::Start, "leave"), (MONITOR, "exit")] {
+        let (outcome, has_escaped) = run(action, does);
+        assert!(outcome.code == Code::Success && !has_escaped, "{outcome:?}");
+    }
+}
+
+/// A client that does not read stands in for a closed gate.
+#[test]
+fn the_stop_of_a_leased_agent_resets_its_connections() {
+    let Some(stand) = odd_stand() else { return };
+    for is_gated in [true, false] {
+        let (listener, pid_file) = (TcpListener::bind("127.0.0.1:0").unwrap(), stand.path("pid"));
+        let run = |action, does| {
+            let order = with(odd(&stand, "db", action, does), "pid_file", &pid_file.to_string_lossy());
+            let order = with(order, "port", &listener.local_addr().unwrap().port().to_string());
+            assert_eq!(stand.run(Order { is_gated, ..with(order, "code", "0") }).code, Code::Success);
+        };
+        run(Action::Start, "write");
+        let (mut client, _) = listener.accept().unwrap();
+        client.peek(&mut [0]).unwrap();
+        let pid = std::fs::read_to_string(&pid_file).unwrap();
+        let state = format!("/proc/{}/stat", pid.trim());
+        until("its socket is full", || {
+            std::fs::read_to_string(&state).is_ok_and(|it| it.contains("(cat) S"))
+        });
+        kill_process(Pid::from_raw(pid.trim().parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+        until("it has ended", || stand.processes("db") == 0);
+        run(Action::Stop, "exit");
+        assert_eq!(std::io::copy(&mut client, &mut std::io::sink()).is_err(), is_gated);
+    }
 }
 
 /// Nobody knows its agent any more when a resource was removed while no daemon ran.

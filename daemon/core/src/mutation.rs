@@ -397,4 +397,16 @@ pub enum Mutation {
     SilenceStarves,
     /// It stays protected although it does not return.
     SilenceEndless,
+    /// A promotion under the lease begins on a carried lease.
+    PromotedUnadmitted,
+    /// A member goes on vouching for a primary after another one's promotion.
+    PromotionUnnoted,
+    /// The gate of a primary that may be superseded opens before it has stopped.
+    SupersededOpens,
+    /// A primary that may be superseded is not restarted.
+    SupersededStays,
+    /// A member that has lost its pins counts as a witness that no view was missed.
+    BootedInFront,
+    /// An instance that runs outside its gate counts as protected by the lease.
+    EscapeIgnored,
 }

@@ -107,6 +107,7 @@ impl FailoverNode {
         self.health.supervised(&report, self.wall_ms());
         match report {
             Report::Failing { .. } => {}
+            Report::Escaped { resource } => self.feed(Input::Escaped(Key::of(&resource)).into()),
             Report::Outcome(outcome) => self.take_outcome(outcome),
             Report::Attributes(attributes) => {
                 self.outputs.push_back(NodeOutput::StatusChanged);

@@ -8,6 +8,9 @@ use super::{Finding, Health};
 use crate::edits::effective;
 use crate::warnings::needing_fencing;
 
+/// OCF agents of disks that several nodes can write to.
+const STORAGE_AGENTS: [&str; 7] = ["Filesystem", "LVM", "LVM-activate", "Raid1", "ZFS", "drbd", "iscsi"];
+
 /// Checks the node configuration, with the cluster configuration if it is known.
 pub fn safety_findings(config: &Config, desired: Option<&Desired>) -> Vec<Finding> {
     let suicide = desired.and_then(|desired| of_suicide(config, desired));
@@ -18,7 +21,44 @@ pub fn safety_findings(config: &Config, desired: Option<&Desired>) -> Vec<Findin
     } else {
         of_single_loss(config, desired).unwrap_or_else(|| of_quorum(config))
     };
-    [takeover].into_iter().chain(fencing).chain(suicide).collect()
+    [takeover]
+        .into_iter()
+        .chain(fencing)
+        .chain(desired.and_then(of_leased_primaries))
+        .chain(suicide)
+        .collect()
+}
+
+/// The gate stops packets, and no writes to a disk.
+fn of_leased_primaries(desired: &Desired) -> Option<Finding> {
+    let names: String = desired.leased_primaries().collect::<Vec<&str>>().join(", ");
+    if names.is_empty() {
+        return None;
+    }
+    let is_unfenced_storage = |resource: &&Resource| {
+        let whole = desired.whole(resource);
+        let agent: &str =
+            whole.agent.as_deref().and_then(|agent| agent.rsplit(':').next()).unwrap_or_default();
+        let fence: Fence = desired.fence_of(&whole, effective(desired, &resource.name).fence, false);
+        STORAGE_AGENTS.contains(&agent) && (fence != Fence::Required || !desired.cluster.stonith_enabled)
+    };
+    Some(match desired.resources.iter().find(is_unfenced_storage) {
+        Some(storage) => Finding::new(
+            "fencing",
+            Health::Warning,
+            format!(
+                "the lease protects {names} but no disk, and {} manages storage without fencing",
+                storage.name
+            ),
+            "a shared or replicated disk needs fence = \"required\" and a fence device",
+        ),
+        None => Finding::good(
+            "fencing",
+            format!(
+                "the lease protects {names} only on local disks; a shared disk, NFS or DRBD needs fencing"
+            ),
+        ),
+    })
 }
 
 /// Whether a lease that has run out is always enough to take over.
@@ -95,9 +135,8 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
     if !desired.cluster.stonith_enabled {
         let mut risks: Vec<&str> = Vec::new();
         let is_unleased = |resource: &Resource| {
-            desired.whole(resource).kind.is_some_and(|kind| {
-                effective(desired, &resource.name).fence.unwrap_or(kind.fence()) != Fence::Lease
-            })
+            let said: Option<Fence> = effective(desired, &resource.name).fence;
+            desired.fence_of(&desired.whole(resource), said, false) != Fence::Lease
         };
         if desired.resources.is_empty() || desired.resources.iter().any(is_unleased) {
             risks.push("OCF, LSB and systemd resources are started while a lost node may still run them");

@@ -154,8 +154,9 @@ impl<'a> Forecaster<'a> {
 
     fn service(&self, status: &Status) -> Service {
         let fence = |instance: &Instance| {
-            let kind = self.desired.whole(self.index.resource(&instance.resource)?).kind;
-            let usual = self.desired.fence(kind, self.index.meta(&instance.resource).fence, status.pair);
+            let resource = self.desired.whole(self.index.resource(&instance.resource)?);
+            let usual =
+                self.desired.fence_of(&resource, self.index.meta(&instance.resource).fence, status.pair);
             Some(if usual == Fence::Lease && instance.unleased { Fence::Required } else { usual })
         };
         let active = || status.instances.iter().filter(|it| it.role.is_active());

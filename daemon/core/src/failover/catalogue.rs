@@ -22,6 +22,8 @@ pub(super) struct Catalogue {
     pub(super) is_pair: bool,
     /// Some resource needs fencing.
     pub(super) has_fenced: bool,
+    /// The resources whose primary the lease protects.
+    pub(super) leased_primaries: Vec<Key>,
     /// All members forget the failures of a resource whose definition has changed.
     pub(super) clears_corrected: bool,
 }
@@ -107,7 +109,7 @@ impl Catalogue {
                     foreign.add(&copies.unwrap_or(0).to_le_bytes());
                 }
             }
-            let fence = desired.fence(whole.kind, meta.fence, is_pair);
+            let fence = desired.fence_of(&whole, meta.fence, is_pair);
             let entry = Entry {
                 fence,
                 failure_timeout_ms: meta.failure_timeout_ms.unwrap_or(0),
@@ -122,7 +124,17 @@ impl Catalogue {
         }
         let has_fenced = resources.values().any(|entry| entry.fence == Fence::Required);
         let clears_corrected = protocol >= crate::protocol::OPERATIONS;
-        Self { version, resources, has_fenced, clears_corrected, foreign: foreign.0, is_pair, desired }
+        let leased_primaries: Vec<Key> = desired.leased_primaries().map(Key::of).collect();
+        Self {
+            version,
+            resources,
+            has_fenced,
+            leased_primaries,
+            clears_corrected,
+            foreign: foreign.0,
+            is_pair,
+            desired,
+        }
     }
 
     /// What it means that this is the state from now on.
@@ -320,6 +332,9 @@ pub(super) fn digest_of(resource: &Resource, fence: Fence, without: &[String]) -
     }
     if fence != Fence::Lease && resource.kind.map(Kind::fence) == Some(Fence::Lease) {
         digest.add(b"unleased");
+    }
+    if resource.has_leased_primary() {
+        digest.add(b"leased");
     }
     Definition::from_hash(digest.0)
 }

@@ -7,6 +7,7 @@
 //! policy's.
 
 use super::interface::Output;
+use super::primary::keeps_gate_shut;
 use super::queries::Member;
 use crate::mutation::Mutation;
 use crate::policy::desired::Role;
@@ -24,9 +25,14 @@ impl ServiceGate {
             return None;
         }
         self.is_open = member.context.mutation == Mutation::OpenedEarly
-            || member.source.book.is_whole() && !is_doubled(member);
+            || member.source.book.is_whole() && !is_doubled(member) && !has_superseded_primary(member);
         self.is_open.then_some(Output::Open { view: member.context.view })
     }
+}
+
+fn has_superseded_primary(member: Member<'_>) -> bool {
+    let mut gated = member.executor.gated(member.context.catalogue.as_deref());
+    gated.any(|(key, record)| keeps_gate_shut(member, key, record))
 }
 
 /// Something that runs here under the lease runs, or is being started, on another member too.

@@ -161,6 +161,8 @@ pub enum Input {
         /// That daemon has not seen its start succeed.
         is_unfinished: bool,
     },
+    /// A lease-protected OCF resource runs outside its gate. To be told before the outcome of the action that has found it.
+    Escaped(Key),
     /// An address that was reported as running is not here. That is no failure.
     Abandoned(Key),
     /// An address that has failed during a hold works again. That failure no longer counts.

@@ -55,6 +55,7 @@
 //! | `routing`, `output_queue` | which role gets each input, and where do its outputs go? |
 //! | `desire` | what does this node make of a new desired state, or of one that it cannot read, as a new witness cannot? |
 //! | `gate` | may what runs here be reached? |
+//! | `primary` | may another primary have been promoted while this node was away? |
 //! | `by_hand` | which requests has the ring yet to deliver? |
 //! | `queries` | what may the controller read? |
 //! | `restart` | what does the next daemon on this node get? |
@@ -90,6 +91,7 @@ mod message;
 mod news;
 mod output_queue;
 mod preview;
+mod primary;
 mod queries;
 mod restart;
 mod routing;

@@ -12,6 +12,7 @@ use super::gate::ServiceGate;
 use super::interface::{Authority, Input, Output, Peer};
 use super::message::{Fact, Message};
 use super::news::News;
+use super::primary;
 use super::queries::Member;
 use super::status::{StatusEvent, StatusInput, StatusSource};
 use crate::mutation::Mutation;
@@ -88,6 +89,7 @@ impl Failover {
             Input::Left { key, is_gated, definition, is_unfinished } => {
                 ExecutorInput::Left { key, is_gated, definition, is_unfinished }
             }
+            Input::Escaped(key) => ExecutorInput::Escaped(key),
             Input::Recovered(key) => ExecutorInput::Recovered(key),
             Input::Abandoned(key) => ExecutorInput::Abandoned(key),
             Input::Watchdog { is_armed } => ExecutorInput::Watchdog { is_armed },
@@ -193,6 +195,9 @@ impl Failover {
 
     /// Lets each part act on all that one input has changed.
     pub(super) fn settle(&mut self) {
+        for input in primary::review(self.member()) {
+            self.feed_executor(input);
+        }
         let Self { context, executor, status, coordinator, by_hand, gate, outputs, now_ns, .. } = self;
         status.settle(context, *now_ns);
         executor.settle(context);

@@ -292,7 +292,7 @@ impl Membership {
             return;
         }
         self.installed = self.announced;
-        let keeps = self.was_in_front(view.members);
+        let keeps = self.was_in_front(view.members) && !self.may_have_missed_view(&view);
         self.step(&view);
         self.install_survivor(&view);
         if self.ballot(&view).has_quorum(view.members) {
@@ -316,6 +316,18 @@ impl Membership {
         let mut others = bits(members & !(1 << self.config.own));
         others.all(|slot| self.fronts[usize::from(slot)] <= self.announced_front)
             || self.mutation == Mutation::AlwaysInFront
+    }
+
+    /// Whether the absent nodes and the members that have lost their pins could have been a majority without this node. No
+    /// lease of theirs is left, but they may have promoted another primary.
+    fn may_have_missed_view(&self, view: &View) -> bool {
+        let is_informed = |slot: &u8| *slot == self.config.own || self.fronts[usize::from(*slot)] != 0;
+        let informed: u64 = bits(view.members).filter(is_informed).fold(0, |all, slot| all | 1 << slot);
+        let ballot = self.ballot(view);
+        self.announced_front != 0
+            && ballot.has_quorum(view.members)
+            && ballot.has_quorum(!informed)
+            && self.mutation != Mutation::BootedInFront
     }
 
     /// Whether the choice is installed.

@@ -205,7 +205,7 @@ impl<'a> Board<'a> {
     ) -> UnitId {
         let meta = self.resources[resource].meta.or(outer);
         let name = self.resources[resource].name.clone();
-        let fence = self.desired.fence(self.resources[resource].kind, meta.fence, self.status.pair);
+        let fence = self.desired.fence_of(&self.resources[resource], meta.fence, self.status.pair);
         let unit = self.add_unit(&name, Shape::Single, &meta, parent, copy);
         self.units[unit].resource = Some(resource);
         self.units[unit].fence = fence;

@@ -55,9 +55,10 @@ impl Board<'_> {
     /// Marks the singles that a short outage must not restart.
     pub(super) fn mark_costly(&mut self) {
         let grace_ms = self.desired.cluster.grace_period_ms;
-        for unit in self.units.iter_mut().filter(|unit| unit.shape == Shape::Single) {
-            let usual_ms = if unit.fence == Fence::Lease { 0 } else { grace_ms };
-            unit.costly = unit.takeover_delay_ms.unwrap_or(usual_ms) > 0;
+        for single in 0..self.units.len() {
+            let usual_ms = if self.is_cheap(single) { 0 } else { grace_ms };
+            let unit = &mut self.units[single];
+            unit.costly = unit.shape == Shape::Single && unit.takeover_delay_ms.unwrap_or(usual_ms) > 0;
         }
         let is_costly =
             |board: &Self, unit: UnitId| board.singles(unit).iter().any(|it| board.units[*it].costly);
@@ -73,6 +74,11 @@ impl Board<'_> {
                 }
             }
         }
+    }
+
+    /// Whether a takeover costs neither a fencing nor a replica.
+    fn is_cheap(&self, single: UnitId) -> bool {
+        self.units[single].fence == Fence::Lease && !self.has_leased_primary(single)
     }
 
     /// Among hosts with the best score, costly resources are balanced against one another only. Otherwise an address that moves
@@ -123,7 +129,7 @@ impl Board<'_> {
             if unit.orphan || is_lost && (self.hosts[host].excused || self.is_taken_over(single, instance)) {
                 continue;
             }
-            let is_cheap = unit.fence == Fence::Lease && instance.role != Role::Promoted;
+            let is_cheap = self.is_cheap(single) && instance.role != Role::Promoted;
             let own_ms = unit.takeover_delay_ms.unwrap_or(if is_cheap { 0 } else { grace_ms });
             let fence_ms = if self.outlives_loss(single, instance) { grace_ms } else { 0 };
             let delay_ms: &mut u64 = delays.entry(resource).or_default();

@@ -1,7 +1,8 @@
-//! All lease-protected resources of a node share one gate, which stays shut while one of them also runs on another member.
+//! All lease-protected resources of a node share one gate, which stays shut while one of them also runs on another member,
+//! or is a superseded primary.
 
-use super::board::{Board, Cause, HostId, Shape, Unit};
-use super::desired::Fence;
+use super::board::{Board, Cause, HostId, Shape, Unit, UnitId};
+use super::desired::{Fence, Role};
 use super::score::Score;
 
 fn is_gated(unit: &Unit) -> bool {
@@ -18,10 +19,25 @@ impl Board<'_> {
                     > 1
         };
         let hosts = self.units.iter().filter(is_doubled).flat_map(|unit| unit.active.iter().copied());
+        let hosts =
+            hosts.chain((0..self.units.len()).filter_map(|single| self.host_of_stuck_primary(single)));
         let shut: Vec<HostId> = hosts.filter(|host| self.hosts[*host].silent).collect();
         for unit in self.units.iter_mut().filter(|unit| is_gated(unit) && unit.managed) {
             shut.iter().for_each(|host| unit.add(*host, Score::MINUS_INFINITY, Cause::ShutGate));
         }
+    }
+
+    pub(super) fn has_leased_primary(&self, single: UnitId) -> bool {
+        self.units[single].resource.is_some_and(|resource| self.resources[resource].has_leased_primary())
+    }
+
+    /// Where this instance is a failed primary under the lease, which no plan stops.
+    fn host_of_stuck_primary(&self, single: UnitId) -> Option<HostId> {
+        let unit: &Unit = &self.units[single];
+        let host: HostId =
+            *unit.active.first().filter(|_| !unit.managed && self.has_leased_primary(single))?;
+        let instance = self.record(single, host)?;
+        (instance.role == Role::Promoted && instance.failed.is_some()).then_some(host)
     }
 }
 

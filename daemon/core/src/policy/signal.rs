@@ -42,6 +42,8 @@ pub enum NodeSignal {
     RestartingPeers { slots: u64 },
     /// The node's part in the silence with this operation id.
     Silence { id: u64, stage: SilenceStage },
+    /// This daemon has seen the node in this slot as the primary of a lease-protected resource, and no other promotion since.
+    Primary { resource: String, slot: u8 },
 }
 
 /// How far a node is in a benchmark's silence.
@@ -94,11 +96,14 @@ pub enum SignalKind {
     ClusterStopped,
     RestartingPeers,
     Silence,
+    Primary,
 }
 
 /// Which later daemon of the node starts with a signal. A reboot ends all signals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignalLifetime {
+    /// None. The daemon may have received a message that ends the signal, and not have acted on it.
+    Daemon,
     /// That of a graceful restart. Any other has lost its floating IPs, and runs its checks again.
     GracefulRestart,
     /// Any that finds resources running, because the signal's cause outlives a crash.
@@ -119,7 +124,7 @@ pub enum SignalChange {
 }
 
 impl SignalKind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Gateways,
         Self::Claimed,
         Self::Claiming,
@@ -131,6 +136,7 @@ impl SignalKind {
         Self::ClusterStopped,
         Self::RestartingPeers,
         Self::Silence,
+        Self::Primary,
     ];
 
     /// The kind for which the name of an attribute is reserved.
@@ -159,6 +165,7 @@ impl SignalKind {
             | Self::RestartingPeers
             | Self::Silence => SignalLifetime::GracefulRestart,
             Self::LateMaster | Self::Operation => SignalLifetime::Resources,
+            Self::Primary => SignalLifetime::Daemon,
         }
     }
 
@@ -185,6 +192,7 @@ impl SignalKind {
             Self::ClusterStopped => "#cluster-stopped",
             Self::RestartingPeers => "#restarting-peers",
             Self::Silence => "#silence",
+            Self::Primary => "#primary-",
         }
     }
 }
@@ -222,6 +230,9 @@ impl NodeSignal {
             Self::Silence { id, stage } => {
                 return (SignalKind::Silence.name(), format!("{}-{id}", stage.word()));
             }
+            Self::Primary { resource, slot } => {
+                return (SignalKind::Primary.about(resource), slot.to_string());
+            }
             Self::Operation { id, phase, unstopped } => {
                 let number: usize = PHASES.iter().position(|known| known == phase).unwrap_or(PHASES.len());
                 (SignalKind::Operation.about(&format!("{id}-{number}-{unstopped}")), "1")
@@ -254,6 +265,7 @@ impl NodeSignal {
                 let stage: SilenceStage = SilenceStage::ALL.into_iter().find(|stage| stage.word() == word)?;
                 Self::Silence { id: id.parse().ok()?, stage }
             }
+            (SignalKind::Primary, _) => Self::Primary { resource: subject, slot: value.parse().ok()? },
             (SignalKind::Operation, _) => {
                 let (id, rest) = subject.split_once('-')?;
                 let (number, unstopped) = rest.split_once('-')?;

@@ -14,6 +14,7 @@ mod mutants;
 mod operations;
 mod outages;
 mod pauses;
+mod primaries;
 mod protection;
 mod readiness;
 mod rehearsals;

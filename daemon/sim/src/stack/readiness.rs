@@ -131,7 +131,7 @@ fn service(world: &World) -> Service {
     let addresses = holders(world, [192, 0, 2, 1].into()).map(|slot| (false, "ip".to_owned(), slot));
     let processes = (0..).zip(&world.upper.machines).flat_map(|(slot, machine)| {
         let serving =
-            machine.agents.running.iter().filter(move |(key, it)| it.is_up && world.is_reachable(slot, key));
+            machine.agents.running.iter().filter(move |(key, it)| it.is_up && world.serves(slot, key));
         serving.map(move |(key, it)| (it.role == Role::Promoted, key.resource.clone(), slot))
     });
     let mut service = Service::new();

@@ -44,6 +44,7 @@ impl World {
             | Deed::Cleanup
             | Deed::Die(..)
             | Deed::MoveByHand(..)
+            | Deed::RestartByHand(_)
             | Deed::Tamper(..)
             | Deed::Unplug(..)
             | Deed::Recreate(_) => self.is_stormy(),
@@ -91,6 +92,7 @@ impl World {
                     self.count_doubles();
                 }
             }
+            Deed::RestartByHand(slot) => self.upper.machines[usize::from(slot)].restart_by_hand(),
             Deed::MoveByHand(from, to) => {
                 for (key, process) in self.upper.machines[usize::from(from)].agents.running.clone() {
                     self.upper.machines[usize::from(from)].end(&key);

@@ -224,6 +224,7 @@ impl World {
                     {
                         self.wants_promotion(slot, &act.key, ended);
                     }
+                    self.report_escape(slot, act.id, ended);
                     self.end_action(slot, act.id, ended);
                 }
             }
@@ -272,7 +273,22 @@ impl World {
         let node = &self.nodes[usize::from(slot)];
         let (session, wait_ns) = (node.session, self.dice.within(150, 250) * MS);
         self.after(wait_ns, Event::Above(Happening::Looks { slot, session, id }));
+        self.report_escape(slot, id, ended);
         self.end_action(slot, id, ended);
+    }
+
+    /// An action that was run behind the gate has found its resource outside.
+    fn report_escape(&mut self, slot: u8, id: u64, ended: Ended) {
+        let actions = self.nodes[usize::from(slot)].daemon.failover.controller().actions();
+        let Some(act) = actions.get(&id).map(|running| &running.act) else { return };
+        let is_verdict: bool = matches!(act.task, Task::Probe | Task::Monitor(_) | Task::Promote);
+        let is_found: bool = is_verdict && matches!(ended, Ended::Well | Ended::Promoted);
+        let is_leased_agent: bool = act.fence == Fence::Lease && act.resource.agent.is_some();
+        if is_found && is_leased_agent && self.upper.machines[usize::from(slot)].gate(&act.key) == Gate::Open
+        {
+            let resource: String = act.key.name();
+            self.tell_failover(slot, NodeInput::Agent(Report::Escaped { resource }));
+        }
     }
 
     /// Agents say how much they want to be promoted whenever they look.

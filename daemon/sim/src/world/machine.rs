@@ -20,8 +20,6 @@ use crate::world::host::Host;
 pub(crate) enum Gate {
     /// That of services: open by the lease.
     Leased,
-    /// The same, but it has been promoted: it counts as a holder even while the gate is closed.
-    LeasedPrimary,
     /// None.
     Open,
 }
@@ -41,6 +39,8 @@ pub(crate) struct Machine {
     pub(crate) boot: u32,
     pub(crate) agents: Agents,
     gates: BTreeMap<Key, Gate>,
+    /// The number of each resource's last promotion behind the gate.
+    pub(crate) leased_promotions: BTreeMap<Key, u64>,
     /// The last action on each resource: whatever was under way before is ended by it.
     last: BTreeMap<Key, u64>,
     /// The cluster's state, and how often it was lost.
@@ -68,12 +68,8 @@ impl Machine {
                 Fence::Required | Fence::None => Gate::Open,
             };
             self.gates.insert(act.key.clone(), gate);
-        } else if act.task == Task::Promote {
-            let gate = match self.gate(&act.key) {
-                Gate::Leased | Gate::LeasedPrimary => Gate::LeasedPrimary,
-                Gate::Open => Gate::Open,
-            };
-            self.gates.insert(act.key.clone(), gate);
+        } else if act.task == Task::Promote && self.gate(&act.key) == Gate::Leased {
+            self.leased_promotions.insert(act.key.clone(), number);
         }
         // What comes alive is there already, or never will be.
         if act.task != Task::MigrateFrom {
@@ -127,6 +123,11 @@ impl Machine {
         self.gates.get(key).copied().unwrap_or(Gate::Open)
     }
 
+    /// An administrator restarts all that runs here by hand, in the same roles.
+    pub(crate) fn restart_by_hand(&mut self) {
+        self.gates.clear();
+    }
+
     /// Whether something may be reached here without a lease.
     pub(crate) fn has_ungated(&self) -> bool {
         self.agents.running.keys().any(|key| self.gate(key) == Gate::Open)
@@ -141,6 +142,7 @@ impl Machine {
         self.host =
             Host { outages: self.host.outages, is_family_off: self.host.is_family_off, ..Host::default() };
         self.gates.clear();
+        self.leased_promotions.clear();
         self.last.clear();
     }
 }
@@ -150,19 +152,12 @@ impl World {
     /// still may go on at any time.
     pub(crate) fn serves(&self, slot: u8, key: &Key) -> bool {
         let (node, machine) = (&self.nodes[usize::from(slot)], &self.upper.machines[usize::from(slot)]);
-        let is_primary = machine.gate(key) == Gate::LeasedPrimary && machine.agents.running.contains_key(key);
-        node.is_up && is_primary || self.is_reachable(slot, key)
-    }
-
-    /// Whether clients reach the process.
-    pub(crate) fn is_reachable(&self, slot: u8, key: &Key) -> bool {
-        let (node, machine) = (&self.nodes[usize::from(slot)], &self.upper.machines[usize::from(slot)]);
         if !node.is_up || !machine.agents.running.contains_key(key) {
             return false;
         }
         match machine.gate(key) {
             Gate::Open => true,
-            Gate::Leased | Gate::LeasedPrimary => {
+            Gate::Leased => {
                 let is_ajar = node.kernel.table.load(GATES + 2 * SERVICE_GATE) != 0;
                 is_ajar && node.kernel.is_open(SERVICE_GATE as u8, self.local_ns(slot))
             }

@@ -146,6 +146,7 @@ pub(crate) struct Upper {
     /// Something runs twice, heard or not.
     pub(crate) is_doubled: bool,
     pub(crate) doubles: Doubles,
+    pub(crate) tenures: promises::newest_primary::Tenures,
     pub(crate) plans: PlanLog,
     pub(crate) statuses: Statuses,
     pub(crate) scripts: Vec<ScriptRun>,
@@ -170,6 +171,7 @@ impl Upper {
             moments: 0,
             is_doubled: false,
             doubles: Doubles::new(),
+            tenures: BTreeMap::new(),
             plans: PlanLog::default(),
             statuses: Statuses::new(),
             scripts: Vec::new(),
@@ -206,6 +208,10 @@ impl World {
     pub(crate) fn look_at_all(&mut self, slot: u8) {
         if self.upper.is_doubled && self.wrong.is_empty() {
             let broken = promises::single_active::broken(self, slot);
+            self.wrong.extend(broken);
+        }
+        if !self.upper.machines[usize::from(slot)].leased_promotions.is_empty() && self.wrong.is_empty() {
+            let broken = promises::newest_primary::broken(self, slot);
             self.wrong.extend(broken);
         }
     }

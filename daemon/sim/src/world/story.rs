@@ -36,6 +36,8 @@ pub(crate) enum Deed {
     Die(u8, u8),
     /// An administrator moves all processes of the first node to the second.
     MoveByHand(u8, u8),
+    /// An administrator restarts the processes of a node by hand, outside the gate.
+    RestartByHand(u8),
     /// A node is told to stop: what runs there goes elsewhere first.
     Leave(u8),
     /// The same, and the daemon stays down for a while.
@@ -68,7 +70,7 @@ impl Deed {
             Self::Apply(_) => 0,
             Self::Cleanup => 1,
             Self::Fence(..) => 2,
-            Self::Die(..) | Self::MoveByHand(..) => 3,
+            Self::Die(..) | Self::MoveByHand(..) | Self::RestartByHand(_) => 3,
             Self::Leave(_) | Self::StopDaemon(_) => 4,
             Self::Lose(_) => 5,
             Self::Vouch(..) | Self::Recover(_) => 6,

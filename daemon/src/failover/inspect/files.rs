@@ -67,10 +67,10 @@ fn unfit_network(wanted: &Desired, resource: &Resource, host: &Host) -> Option<F
 
 /// A resource that needs a gate which this node does not have.
 pub(super) fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding> {
-    let is_leased = wanted.fence(resource.kind, resource.meta.fence, false) == Fence::Lease;
+    let is_leased = wanted.fence_of(resource, resource.meta.fence, false) == Fence::Lease;
     let (feature, what) = match resource.kind? {
         Kind::Address => (Feature::AddressGate, "hold a floating IP"),
-        Kind::Service if is_leased => (Feature::ServiceGate, "run a lease-protected service"),
+        Kind::Service | Kind::Ocf if is_leased => (Feature::ServiceGate, "run a lease-protected service"),
         _ => return None,
     };
     let why = host.support.has(feature).err()?;

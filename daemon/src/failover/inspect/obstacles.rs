@@ -94,7 +94,10 @@ pub(super) fn obstacles(
     let networks = LazyCell::new(|| connected_networks(desired, host));
     let found = desired.resources.iter().filter_map(|resource| {
         let mut whole = desired.whole(resource).into_owned();
-        whole.meta.fence = index.meta(&whole.name).fence;
+        // An OCF resource does not inherit the lease.
+        if whole.kind != Some(Kind::Ocf) {
+            whole.meta.fence = index.meta(&whole.name).fence;
+        }
         let may_provide = |name: &String| {
             let is_address =
                 index.resource(name).is_some_and(|it| desired.whole(it).kind == Some(Kind::Address));

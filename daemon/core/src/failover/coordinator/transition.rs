@@ -123,7 +123,7 @@ fn is_plain(task: Task) -> bool {
 fn needs_all(order: &Order, catalogue: &Catalogue) -> bool {
     let fence = order.key.as_ref().and_then(|key| catalogue.fence(&key.resource));
     match order.task {
-        Task::Start | Task::Promote => fence != Some(Fence::Lease),
+        Task::Start => fence != Some(Fence::Lease),
         Task::Demote | Task::Stop | Task::Monitor(_) | Task::EndMonitor(_) | Task::Probe => false,
         _ => true,
     }

@@ -16,6 +16,7 @@ use crate::policy::plan::Task;
 impl Executor {
     /// An order of the coordinator, to whomever.
     pub(super) fn receive(&mut self, order: Order, context: &NodeContext) {
+        self.note_promotion(&order, context);
         let is_own: bool = order.slot == self.own.slot;
         let is_arriving: bool = order.task == Task::MigrateTo && order.target == self.own.slot;
         if !is_own && !is_arriving {
@@ -103,6 +104,9 @@ impl Executor {
             Some(update) => Some(update),
             None => self.own.outcome(id, (ended, reason), known, now, &mut self.outputs),
         };
+        if let Some(update) = &news {
+            self.note_demotion(update, context);
+        }
         self.go_on(news, context);
     }
 

@@ -108,6 +108,9 @@ pub(crate) enum ExecutorInput<'a> {
         definition: Option<Arc<Resource>>,
         is_unfinished: bool,
     },
+    Escaped(Key),
+    /// Another primary may have been promoted since this one last served.
+    Superseded(Key),
     Abandoned(Key),
     Recovered(Key),
     Silent(bool),

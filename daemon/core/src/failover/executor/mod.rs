@@ -11,6 +11,7 @@
 //! | `actions` | from a dispatched action to its reported result |
 //! | `own` | the resources on this node, and the rules for each result |
 //! | `node` | views, configurations, the watchdog and shutdown |
+//! | `primary` | primaries that the lease protects |
 //! | `takeover` | prepared starts of floating IPs |
 //! | `restart` | what the next daemon gets |
 
@@ -18,11 +19,12 @@ mod actions;
 mod interface;
 mod node;
 mod own;
+mod primary;
 mod queries;
 mod restart;
 mod takeover;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringbeat_common::view::View;
 
@@ -52,6 +54,8 @@ pub(super) struct Executor {
     has_prepared: bool,
     /// The starts that the supervisor has begun since the last report.
     unreported: Vec<PreparedStart>,
+    /// Instances that were demoted while their gate may have been closed. Their connections may still hold replies of then.
+    demoted_unheard: BTreeSet<Key>,
     /// That is logged once in each view.
     has_dropped_attribute: bool,
     outputs: VecDeque<ExecutorOutput>,
@@ -153,6 +157,12 @@ impl Executor {
             ExecutorInput::Left { key, is_gated, definition, is_unfinished } => {
                 self.own.find_left(key, is_gated, definition, is_unfinished)
             }
+            ExecutorInput::Escaped(_) if context.mutation == Mutation::EscapeIgnored => {}
+            ExecutorInput::Escaped(key) => {
+                let news: Option<Update> = self.own.note_escape(key);
+                self.tell_news(news);
+            }
+            ExecutorInput::Superseded(key) => self.give_up_primary(key, now),
             ExecutorInput::Recovered(key) => {
                 let news: Option<Update> = self.own.recover(key);
                 self.tell_news(news);

@@ -577,9 +577,16 @@ impl Own {
         let is_late = || {
             let fence = catalogue.and_then(|catalogue| catalogue.fence(&key.resource));
             let leasable = self.definitions.get(key).is_some_and(|resource| can_be_leased(resource));
-            fence == Some(Fence::Required) && leasable && !record.is_unleased
+            let was_leased: bool =
+                self.definitions.get(key).is_some_and(|resource| resource.has_leased_primary());
+            (fence == Some(Fence::Required) && leasable || was_leased) && !record.is_unleased
         };
         self.is_leased(key, catalogue) || is_late()
+    }
+
+    /// What an instance was started or last probed with.
+    pub(super) fn definition(&self, key: &Key) -> Option<&Resource> {
+        self.definitions.get(key).map(Arc::as_ref)
     }
 
     /// What keeps something single that is not configured any more, as far as this node knows.

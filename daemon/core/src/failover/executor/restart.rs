@@ -15,6 +15,8 @@ impl Executor {
             // The next daemon reports its watchdog's state, and finds the addresses of prepared starts.
             is_disarming: _,
             unreported: _,
+            // A limit of the lease: see its design page.
+            demoted_unheard: _,
             // Of one view.
             orders_received: _,
             has_prepared: _,

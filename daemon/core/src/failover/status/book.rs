@@ -37,6 +37,7 @@ use crate::policy::status::Lock;
 
 mod absent;
 mod bound;
+mod primaries;
 pub(super) mod stale;
 pub(super) mod status;
 mod strays;
@@ -124,6 +125,8 @@ pub(crate) struct Book {
     /// What members have said can change of what runs there, without a restart.
     pub(crate) terms: BTreeMap<(u8, Key), Terms>,
     pub(crate) calls: Calls,
+    /// The promotions that were dispatched in this view, each with its node.
+    promotions: BTreeSet<(u8, Key)>,
     /// Whose reports have not come to their end; a bit for each.
     expected: u64,
     reports: BTreeMap<u8, Report>,
@@ -150,6 +153,7 @@ impl Book {
             versions: BTreeMap::new(),
             terms: BTreeMap::new(),
             calls: Calls::default(),
+            promotions: BTreeSet::new(),
             expected: u64::MAX,
             reports: BTreeMap::new(),
             reported_locks: Default::default(),
@@ -187,6 +191,7 @@ impl Book {
         self.versions.clear();
         self.terms.clear();
         self.calls = Calls::default();
+        self.promotions.clear();
     }
 
     /// All members have reported.
@@ -420,6 +425,9 @@ impl Book {
                 }
             }
             (Some(key), task) => {
+                if task == Task::Promote {
+                    self.promotions.insert((order.slot, key.clone()));
+                }
                 if let Some(node) = self.nodes.get_mut(&order.slot) {
                     let record = node.records.entry(key.clone()).or_default();
                     record.claim(order);

@@ -68,6 +68,11 @@ impl<'a> StatusSource<'a> {
         Some(status)
     }
 
+    /// Whether the members can grant a lease.
+    pub(crate) fn has_lease_quorum(self) -> bool {
+        self.book.has_majority() || self.context.has_survivor
+    }
+
     /// The slot of the coordinator; none: there is no view, or there are only witnesses in it.
     pub(crate) fn coordinator(self) -> Option<u8> {
         let peers = self.context.config.peers.iter().filter(|(_, peer)| !peer.is_witness);

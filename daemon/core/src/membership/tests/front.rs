@@ -103,7 +103,7 @@ fn where_nobody_had_a_quorum_nobody_was_behind() {
 }
 
 /// Node 0 is cut off while 1 and 2 go on; then only 2 comes back to it, with another daemon. What the one before had
-/// installed is in the kernel's table, and counts.
+/// installed is in the kernel's table, and counts. Without that table nothing rules such a view out.
 #[test]
 fn a_restart_does_not_hide_what_was_installed() {
     let mut cluster = Cluster::new(3, 0);
@@ -111,7 +111,7 @@ fn a_restart_does_not_hide_what_was_installed() {
     cluster.run(10);
     part(&mut cluster, 0b001, 0b110);
     let front = cluster.machines[&2].front;
-    for (front, keeps) in [(front, false), (0, true)] {
+    for (front, keeps) in [(front, false), (0, false), (cluster.machines[&0].front, true)] {
         let mut cluster = cluster.clone();
         cluster.restart(2, 3, front);
         cluster.machines.remove(&1);

@@ -119,7 +119,7 @@ pub fn plan_silence(
 fn is_cheap(desired: &Desired, name: &str) -> bool {
     desired.resources.iter().find(|resource| resource.name == name).is_some_and(|resource| {
         let meta = desired.effective_meta(resource);
-        let is_leased: bool = desired.fence(desired.whole(resource).kind, meta.fence, false) == Fence::Lease;
+        let is_leased: bool = desired.fence_of(&desired.whole(resource), meta.fence, false) == Fence::Lease;
         is_leased && meta.takeover_delay_ms.unwrap_or(0) == 0 && !is_promotable(desired, name)
     })
 }

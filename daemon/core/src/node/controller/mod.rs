@@ -446,7 +446,10 @@ impl Controller {
         if matches!(act.task, Task::Stop | Task::Demote) {
             self.outputs.extend(self.reloads.of(&act.key).map(Output::CancelReload));
         }
-        let (id, beginning) = (act.id, Beginning { view: act.view, is_leased: act.fence == Fence::Lease });
+        let skips_admission: bool =
+            act.task == Task::Promote && self.mutation == Mutation::PromotedUnadmitted;
+        let is_leased: bool = act.fence == Fence::Lease && !skips_admission;
+        let (id, beginning) = (act.id, Beginning { view: act.view, is_leased });
         // The supervisor checks a leased address in the same step in which it adds it.
         let is_leased_address = act.resource.kind == Some(Kind::Address) && beginning.is_leased;
         let asks = brings_up(act.task) && !is_leased_address;

@@ -189,6 +189,8 @@ impl Controller {
             checks.attributes.into_iter().chain(running.attributes.into_iter().filter(|_| has_resources))
         {
             match NodeSignal::decode(&name, &value) {
+                Some(_)
+                    if SignalKind::of(&name).map(SignalKind::lifetime) == Some(SignalLifetime::Daemon) => {}
                 Some(signal) => self.publish(SignalChange::Publish(signal)),
                 None => self.give(Input::Attribute { name, value: Some(value) }),
             }

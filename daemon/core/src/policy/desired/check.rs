@@ -6,13 +6,14 @@
 
 mod constraints;
 mod groups;
+mod lease;
 mod operations;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::{Desired, Fence, Kind, Meta, Resource, Value};
+use super::{Desired, Fence, Kind, Resource, Value};
 
 /// Resources, groups and clones in all.
 pub const RESOURCES_MAX: usize = 4096;
@@ -292,7 +293,9 @@ impl<'a> Check<'a> {
             }
         }
         self.values(&place, &resource.parameters);
-        self.meta(&place, &resource.meta, whole.kind);
+        if resource.meta.fence == Some(Fence::Lease) {
+            self.lease(&place, &whole, word == "template");
+        }
         self.operations(&place, resource, whole.kind);
         if let Some((name, _)) = resource.utilization.iter().find(|(_, need)| **need < 0) {
             self.fault(&place, format!("utilization `{name}` is less than 0"), "use 0 or more");
@@ -367,13 +370,6 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn meta(&mut self, place: &str, meta: &Meta, kind: Option<Kind>) {
-        if meta.fence == Some(Fence::Lease) && kind.is_some_and(|kind| kind.fence() != Fence::Lease) {
-            let hint = "a lease protects only addresses and services: set fence = \"required\" or \"none\"";
-            self.fault(place, "fence = \"lease\" cannot protect this kind of resource", hint);
-        }
-    }
-
     fn groups(&mut self) {
         let mut owner = BTreeMap::new();
         for group in &self.desired.groups {
@@ -385,7 +381,6 @@ impl<'a> Check<'a> {
                     format!("list 1 to {MEMBERS_MAX} members"),
                 );
             }
-            self.meta(&place, &group.meta, None);
             for member in &group.members {
                 self.expect(&place, member, &[Named::Resource]);
                 if let Some(other) = owner.insert(member, &group.name) {
@@ -403,7 +398,6 @@ impl<'a> Check<'a> {
         for clone in &self.desired.clones {
             let place = format!("clone {}", clone.name);
             self.expect(&place, &clone.of, &[Named::Resource, Named::Group]);
-            self.meta(&place, &clone.meta, None);
             if let Some(other) = owner.insert(&clone.of, &clone.name) {
                 self.fault(
                     &place,

@@ -351,6 +351,17 @@ impl Desired {
         said.filter(fits).unwrap_or(usual)
     }
 
+    /// The same for a resource with what its template says, which may also [ask for the lease](Resource::has_leased_primary).
+    pub fn fence_of(&self, resource: &Resource, said: Option<Fence>, pair: bool) -> Fence {
+        if resource.has_leased_primary() { Fence::Lease } else { self.fence(resource.kind, said, pair) }
+    }
+
+    /// The names of the resources whose primary the lease protects.
+    pub fn leased_primaries(&self) -> impl Iterator<Item = &str> {
+        let asking = self.resources.iter().filter(|resource| resource.meta.fence == Some(Fence::Lease));
+        asking.filter(|resource| self.whole(resource).has_leased_primary()).map(|resource| &*resource.name)
+    }
+
     /// The meta attributes of all resources, templates, groups and clones, and the defaults.
     pub fn metas(&self) -> impl Iterator<Item = &Meta> {
         let metas = self.resources.iter().chain(&self.templates).map(|it| &it.meta);
@@ -383,6 +394,12 @@ impl Resource {
         (prefix.parse::<u8>().ok()? <= longest).then_some(address)
     }
 
+    /// Whether it is an OCF resource that asks for the lease itself; of a resource with what its template says. A lease
+    /// that such a resource only inherits means fencing.
+    pub fn has_leased_primary(&self) -> bool {
+        self.kind == Some(Kind::Ocf) && self.meta.fence == Some(Fence::Lease)
+    }
+
     /// Whether a parameter is set to true.
     pub fn flag(&self, name: &str) -> bool {
         self.parameters.get(name).and_then(Value::text) == Some("true")
@@ -403,14 +420,19 @@ impl Resource {
         };
         let mut utilization = template.utilization.clone();
         utilization.extend(self.utilization.clone());
+        let kind: Option<Kind> = self.kind.or(template.kind);
+        let mut meta: Meta = self.meta.or(&template.meta);
+        if kind == Some(Kind::Ocf) && self.meta.fence.is_none() && meta.fence == Some(Fence::Lease) {
+            meta.fence = Some(Fence::Required);
+        }
         Self {
             name: self.name.clone(),
             template: None,
-            kind: self.kind.or(template.kind),
+            kind,
             agent: self.agent.clone().or_else(|| template.agent.clone()),
             parameters: with(&self.parameters, &template.parameters),
             operations: self.operations.iter().chain(added).cloned().collect(),
-            meta: self.meta.or(&template.meta),
+            meta,
             utilization,
         }
     }

@@ -79,7 +79,7 @@ impl World {
             let machine = &self.upper.machines[usize::from(slot)];
             let lacks_gate = |resource: &Resource| {
                 let key: Key = Key::of(&resource.name);
-                latest.fence(resource.kind, resource.meta.fence, self.plan.two_node) == Fence::Lease
+                latest.fence_of(resource, resource.meta.fence, self.plan.two_node) == Fence::Lease
                     && machine.agents.running.contains_key(&key)
                     && machine.gate(&key) == Gate::Open
             };

@@ -72,7 +72,7 @@ pub(crate) fn present_on(world: &World, resource: &Resource) -> u64 {
 /// The nodes with a held instance that these members must not replace.
 fn held_instances(world: &World, desired: &Desired, resource: &Resource, members: u64) -> u64 {
     let is_leased: bool =
-        desired.fence(resource.kind, resource.meta.fence, world.plan.two_node) == Fence::Lease;
+        desired.fence_of(resource, resource.meta.fence, world.plan.two_node) == Fence::Lease;
     let mut held: u64 = world.held_nodes(desired, resource) & world.started_on(&resource.name);
     if let Some(clone) = desired.clones.iter().find(|clone| clone.of == resource.name) {
         // Only a promoted instance keeps the others from serving.

@@ -10,6 +10,7 @@ pub(crate) mod held;
 pub(crate) mod independent;
 pub(crate) mod last_word;
 pub(crate) mod needless;
+pub(crate) mod newest_primary;
 pub(crate) mod nothing_old;
 pub(crate) mod notified;
 pub(crate) mod one_engine;

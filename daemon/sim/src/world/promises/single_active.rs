@@ -41,7 +41,7 @@ pub(crate) fn is_unprotected(world: &World, name: &str) -> bool {
         let may_split = world.pair().is_none()
             || is_two_node
             || desired.cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
-        match desired.fence(resource.kind, resource.meta.fence, is_two_node) {
+        match desired.fence_of(resource, resource.meta.fence, is_two_node) {
             Fence::None => true,
             Fence::Required if !desired.cluster.stonith_enabled && may_split => true,
             Fence::Required | Fence::Lease => is_availability_first(world),

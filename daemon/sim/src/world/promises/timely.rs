@@ -154,8 +154,7 @@ pub(crate) fn servers(world: &World, resource: &Resource) -> u64 {
         Some(address) => world.serves_address(slot, address),
         None => {
             let process = world.upper.machines[usize::from(slot)].agents.running.get(&key);
-            process.is_some_and(|it| !is_promotable || it.role == Role::Promoted)
-                && world.is_reachable(slot, &key)
+            process.is_some_and(|it| !is_promotable || it.role == Role::Promoted) && world.serves(slot, &key)
         }
     })
 }
@@ -164,7 +163,7 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
     let (facts, names, cluster) = (&world.facts, related(desired, &resource.name), &desired.cluster);
     let tied = || desired.resources.iter().filter(|it| names.contains(&*it.name));
     let has =
-        |fence: Fence| tied().any(|it| desired.fence(it.kind, it.meta.fence, world.plan.two_node) == fence);
+        |fence: Fence| tied().any(|it| desired.fence_of(it, it.meta.fence, world.plan.two_node) == fence);
     let is_locked = cluster.shutdown_lock && facts.episode.leaving != 0;
     if cluster.stop_all_resources || is_locked || tied().any(|it| it.meta.target_role == Some(Role::Stopped))
     {

@@ -44,6 +44,15 @@ impl Own {
         Some(Update { key, record: record.clone(), ended: None, reason: String::new() })
     }
 
+    /// The attributes that give an instance its promotion score.
+    pub(in crate::failover::executor) fn score_attributes(&self, key: &Key) -> Vec<String> {
+        let is_score = |name: &&String| {
+            let instance: Option<&str> = PROMOTION.iter().find_map(|prefix| name.strip_prefix(prefix));
+            instance.is_some_and(|instance| self.key_of(instance) == *key)
+        };
+        self.traits.attributes.keys().filter(is_score).cloned().collect()
+    }
+
     /// A resource as its agent calls it: a copy may have its number behind the name.
     fn key_of(&self, instance: &str) -> Key {
         let (resource, copy) = instance.rsplit_once(':').unwrap_or((instance, ""));

@@ -40,6 +40,15 @@ impl Own {
         self.definitions.insert(key, definition);
     }
 
+    /// It runs outside the gate, as after a start by hand, so it needs fencing until it has stopped. The news, unless a probe's
+    /// result is about to bring them.
+    pub(in crate::failover::executor) fn note_escape(&mut self, key: Key) -> Option<Update> {
+        let record = self.records.entry(key.clone()).or_default();
+        let is_known: bool = std::mem::replace(&mut record.is_unleased, true);
+        let reason = "it runs outside its gate, and needs fencing until it is restarted".to_string();
+        (!is_known && record.is_active()).then(|| Update { key, record: record.clone(), ended: None, reason })
+    }
+
     /// It was reported as running, and is not here. The news.
     pub(in crate::failover::executor) fn abandon(&mut self, key: Key) -> Option<Update> {
         let record = self.records.get_mut(&key)?;
@@ -110,7 +119,7 @@ impl Own {
     }
 }
 
-/// Of an agent's resource, which is never behind the gate.
+/// Of an agent's resource, whose definition says itself whether it is behind the gate.
 fn digest(resource: &Resource) -> Definition {
     digest_of(resource, Fence::Required, &[])
 }

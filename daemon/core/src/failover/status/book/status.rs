@@ -149,6 +149,9 @@ impl Book {
                         (instance.unverified, instance.in_flight) = (true, None);
                         instance.failed.take_if(|_| is_missed(record));
                     }
+                    if status.majority && catalogue.leased_primaries.contains(key) {
+                        self.mark_superseded(*slot, key, record, &mut instance);
+                    }
                     if instance.changed.is_some() && self.is_reloadable(*slot, key, record, catalogue) {
                         instance.changed = Some(Changed::Reload);
                     }
@@ -175,7 +178,7 @@ impl Book {
     }
 
     /// The members of the view have more than half of all votes: only then is there a lease.
-    pub(super) fn has_majority(&self) -> bool {
+    pub(in crate::failover::status) fn has_majority(&self) -> bool {
         let votes = |slots: u64| -> u64 {
             let found = self.votes.iter().filter(|(slot, _)| slots >> **slot & 1 != 0);
             found.map(|(_, votes)| u64::from(*votes)).sum()

@@ -1,0 +1,77 @@
+//! The executor's part for primaries that the lease protects; see [`crate::failover::primary`].
+
+use super::Executor;
+use crate::failover::context::NodeContext;
+use crate::failover::message::{Key, Order, Update};
+use crate::mutation::Mutation;
+use crate::policy::desired::{Action, Moment, Role};
+use crate::policy::plan::Task;
+use crate::policy::score::Score;
+use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
+
+/// The reason of the failure that has a superseded primary restarted.
+const SUPERSEDED: &str =
+    "another node may have been promoted while this one was away, so it must not serve again";
+
+impl Executor {
+    /// Whether an instance was started under the lease, or would be.
+    pub(crate) fn has_leased_primary(&self, key: &Key) -> bool {
+        self.own.definition(key).is_some_and(|resource| resource.has_leased_primary())
+    }
+
+    /// Whether a process behind the gate may have acted as the primary, and has not ended that in good order.
+    pub(crate) fn was_primary(&self, key: &Key) -> bool {
+        self.own.records.get(key).is_some_and(|record| {
+            let is_former: bool = record.is_active() && self.demoted_unheard.contains(key);
+            (record.reaches(Role::Promoted) || is_former) && !record.is_unleased
+        })
+    }
+
+    /// Takes an action for any member. After a promotion this daemon vouches for that node or for none, also if the view is
+    /// over: the promotion may have begun.
+    pub(super) fn note_promotion(&mut self, order: &Order, context: &NodeContext) {
+        let Some(key) = order.key.as_ref().filter(|_| order.task == Task::Promote) else { return };
+        let name = SignalKind::Primary.about(&key.resource);
+        let is_leased: bool =
+            context.catalogue.as_ref().is_some_and(|catalogue| catalogue.leased_primaries.contains(key));
+        let has_vouched: bool = self.own.traits.attributes.contains_key(name.attribute());
+        if has_vouched && context.mutation == Mutation::PromotionUnnoted {
+            return;
+        }
+        if is_leased || has_vouched {
+            let signal =
+                is_leased.then(|| NodeSignal::Primary { resource: key.resource.clone(), slot: order.slot });
+            let (name, value) = SignalChange::to(signal, &name).encode();
+            self.store_attribute(&name, value);
+        }
+    }
+
+    /// Takes the result of an action on this node.
+    pub(super) fn note_demotion(&mut self, update: &Update, context: &NodeContext) {
+        let is_heard: bool = context.quorate && !context.is_over && !self.own.traits.is_silent;
+        match update.ended {
+            Some((Task::Demote, _)) if !is_heard && self.has_leased_primary(&update.key) => {
+                self.demoted_unheard.insert(update.key.clone());
+            }
+            Some((Task::Stop | Task::Start | Task::Promote, true)) => {
+                self.demoted_unheard.remove(&update.key);
+            }
+            _ => {}
+        }
+    }
+
+    /// Has the instance restarted, as fencing would. A score that favours its promotion dates from before, and goes too.
+    pub(super) fn give_up_primary(&mut self, key: Key, now: Moment) {
+        let score: Option<Score> = self.own.records.get(&key).and_then(|record| record.promotion);
+        if score >= Some(Score::ZERO) {
+            for name in self.own.score_attributes(&key) {
+                self.store_attribute(&name, None);
+            }
+        }
+        if let Some(record) = self.own.records.get_mut(&key).filter(|record| record.failed.is_none()) {
+            record.fail(Action::Monitor, 0, now);
+            let update = Update { key, record: record.clone(), ended: None, reason: SUPERSEDED.to_owned() };
+            self.tell_news(Some(update));
+        }
+    }
+}
