@@ -48,6 +48,7 @@ mod kernels;
 mod keys;
 mod kinds;
 mod lab;
+mod leased_primary;
 mod libraries;
 mod lifecycle;
 mod links;
@@ -297,6 +298,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         restarts::TESTS,
         series::TESTS,
         promotion::TESTS,
+        leased_primary::TESTS,
         databases::TESTS,
         agent_environment::TESTS,
         libraries::TESTS,

@@ -1,6 +1,7 @@
 //! Replicated databases with Debian's agents, set up and operated by the commands of their how-to pages. A client writes all the
 //! time, and no acknowledged write may be lost.
 
+mod leased_postgres;
 mod mariadb;
 mod postgres;
 mod redis;
@@ -23,7 +24,7 @@ use ringbeat_lab::{Lab, LabSpec, Node, StartOptions};
 
 use self::writer::Writer;
 use crate::{
-    Ctx, PACKAGES, SWEEP, Skip, Test,
+    Ctx, Need, PACKAGES, SWEEP, Skip, Test,
     support::{
         expect::{all_up, wait_for},
         fence_device::Fence,
@@ -40,9 +41,18 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "databases/mariadb", needs: PACKAGES, timeout: LONG, run: mariadb::fails_over },
     Test { name: "databases/outages_of_pgsql", needs: SWEEP, timeout: LONG, run: postgres::outages_of_pgsql },
     Test { name: "databases/outages_of_paf", needs: SWEEP, timeout: LONG, run: postgres::outages_of_paf },
+    Test { name: "databases/leased_pgsql", needs: SERIES, timeout: HOURS, run: leased_postgres::with_lease },
+    Test {
+        name: "databases/unfenced_pgsql",
+        needs: SERIES,
+        timeout: HOURS,
+        run: leased_postgres::without_protection,
+    },
 ];
 
 const LONG: Duration = Duration::from_secs(600);
+const HOURS: Duration = Duration::from_secs(3 * 3600);
+const SERIES: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Time];
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
 /// What a database's packages provide on each node.
@@ -150,6 +160,10 @@ impl Cluster {
         for heading in headings {
             text.push_str(&self.page.blocks(heading, "toml")?);
         }
+        self.apply(&text)
+    }
+
+    fn apply(&self, text: &str) -> Result<()> {
         let path = self.lab.dir().join("cluster.toml");
         fs::write(&path, text)?;
         self.shell("n1", true, &format!("ringbeat config apply {path:?}")).map(drop)

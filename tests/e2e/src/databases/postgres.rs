@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-const PGSQL: Installation = Installation {
+pub(super) const PGSQL: Installation = Installation {
     files: &["/usr/lib/ocf/resource.d/heartbeat/pgsql", "/usr/bin/psql"],
     directories: &["/var/lib/postgresql"],
     user: "postgres",
@@ -29,12 +29,24 @@ const PGSQL: Installation = Installation {
 const PAF: Installation =
     Installation { files: &["/usr/lib/ocf/resource.d/heartbeat/pgsqlms", "/usr/bin/psql"], ..PGSQL };
 
-const DIALECT: Dialect = Dialect {
+pub(super) const DIALECT: Dialect = Dialect {
     client: "psql -XqAt -v ON_ERROR_STOP=1 'host=10.78.0.50 user=postgres password=secret'",
     write: |number| format!("INSERT INTO written VALUES ({number});\nSELECT {number};\n"),
     acknowledged: numbers,
     read: "SELECT number FROM written;",
 };
+
+/// Prepares the primary for that client.
+pub(super) const CREATE_TABLE: &str =
+    "psql -c \"ALTER ROLE postgres PASSWORD 'secret'; CREATE TABLE written (number bigint)\"";
+
+/// The how-to page, for the installed version.
+pub(super) fn page() -> Result<Page> {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let newest = versions.map(|version| version.path()).filter(|path| path.join("bin/initdb").exists()).max();
+    let newest = newest.ok_or_else(|| Skip("PostgreSQL is missing".to_owned()))?;
+    Ok(Page::read("postgresql.md")?.replace("/usr/lib/postgresql/15", &newest.to_string_lossy()))
+}
 
 /// A running database with a writing client.
 struct Postgres {
@@ -45,20 +57,14 @@ struct Postgres {
 
 impl Postgres {
     fn new(ctx: &Ctx, is_paf: bool) -> Result<Self> {
-        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-        let newest =
-            versions.map(|version| version.path()).filter(|path| path.join("bin/initdb").exists()).max();
-        let newest = newest.ok_or_else(|| Skip("PostgreSQL is missing".to_owned()))?;
-        let page = Page::read("postgresql.md")?.replace("/usr/lib/postgresql/15", &newest.to_string_lossy());
-        let cluster = Cluster::new(ctx, if is_paf { &PAF } else { &PGSQL }, page)?;
+        let cluster = Cluster::new(ctx, if is_paf { &PAF } else { &PGSQL }, page()?)?;
         cluster.follow("Prepare the database", NODES)?;
         if is_paf {
             cluster.follow("With PAF", NODES)?;
         }
         cluster.configure(&["Configure the cluster", if is_paf { "With PAF" } else { "With pgsql" }])?;
         let [primary, ..] = replicating(&cluster, is_paf)?;
-        let statements = "ALTER ROLE postgres PASSWORD 'secret'; CREATE TABLE written (number bigint)";
-        cluster.shell(primary, false, &format!("psql -c \"{statements}\""))?;
+        cluster.shell(primary, false, CREATE_TABLE)?;
         Ok(Self { writer: Writer::start(&cluster.lab, DIALECT)?, cluster, is_paf })
     }
 
@@ -173,7 +179,7 @@ impl Postgres {
 }
 
 /// Waits until both standbys stream and one can take over. Returns the primary, that standby, and the other one.
-fn replicating(cluster: &Cluster, is_paf: bool) -> Result<[&'static str; 3]> {
+pub(super) fn replicating(cluster: &Cluster, is_paf: bool) -> Result<[&'static str; 3]> {
     let [primary, one, two] = cluster.roles(3)?;
     let candidates = || -> Result<Vec<String>> {
         let instances = cluster.status()?.instances.into_iter();

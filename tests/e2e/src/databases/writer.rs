@@ -23,6 +23,19 @@ const BATCH: u64 = 50;
 /// Between two connections.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// The address in each dialect's command.
+const FLOATING_IP: &str = "10.78.0.50";
+
+/// Where and how a writer connects.
+#[derive(Clone)]
+pub(super) struct Route {
+    pub(super) address: String,
+    /// A connection is given up after so many seconds.
+    pub(super) timeout_s: u32,
+    /// Writers that share a table begin far apart.
+    pub(super) first_number: u64,
+}
+
 /// How to talk to one kind of database.
 #[derive(Clone, Copy)]
 pub(super) struct Dialect {
@@ -37,8 +50,15 @@ pub(super) struct Dialect {
 }
 
 impl Dialect {
-    fn run(&self, lab: &Lab, timeout_s: u32, statements: &str) -> Result<std::process::Output> {
-        let script = format!("timeout {timeout_s} {} <<'EOF'\n{statements}\nEOF", self.client);
+    fn run(
+        &self,
+        lab: &Lab,
+        address: &str,
+        timeout_s: u32,
+        statements: &str,
+    ) -> Result<std::process::Output> {
+        let client: String = self.client.replace(FLOATING_IP, address);
+        let script = format!("timeout {timeout_s} {client} <<'EOF'\n{statements}\nEOF");
         lab.client().output("sh", &["-c", &script])
     }
 }
@@ -69,12 +89,17 @@ pub(super) struct Writer {
 impl Writer {
     /// Returns once writes are acknowledged.
     pub(super) fn start(lab: &Lab, dialect: Dialect) -> Result<Self> {
+        Self::start_on(lab, dialect, Route { address: FLOATING_IP.to_owned(), timeout_s: 2, first_number: 0 })
+    }
+
+    pub(super) fn start_on(lab: &Lab, dialect: Dialect, route: Route) -> Result<Self> {
         let shared = Arc::<Shared>::default();
         let (own, its) = (Lab::open(&lab.spec().name)?, Arc::clone(&shared));
         let thread = thread::spawn(move || {
             for batch in (0..).take_while(|_| !its.is_over.load(Ordering::Relaxed)) {
-                let statements: String = (batch * BATCH..(batch + 1) * BATCH).map(dialect.write).collect();
-                if let Ok(output) = dialect.run(&own, 2, &statements) {
+                let first: u64 = route.first_number + batch * BATCH;
+                let statements: String = (first..first + BATCH).map(dialect.write).collect();
+                if let Ok(output) = dialect.run(&own, &route.address, route.timeout_s, &statements) {
                     its.acknowledged()
                         .extend((dialect.acknowledged)(&String::from_utf8_lossy(&output.stdout)));
                 }
@@ -95,8 +120,23 @@ impl Writer {
     /// Checks that the database has every acknowledged write, and returns their number.
     pub(super) fn verify(&self, lab: &Lab) -> Result<usize> {
         self.resumes()?;
+        self.compare(lab)
+    }
+
+    /// The same after its last connection has ended, for a writer that no longer reaches the primary.
+    pub(super) fn end_and_verify(mut self, lab: &Lab) -> Result<usize> {
+        self.end();
+        self.compare(lab)
+    }
+
+    fn end(&mut self) {
+        self.shared.is_over.store(true, Ordering::Relaxed);
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+
+    fn compare(&self, lab: &Lab) -> Result<usize> {
         let acknowledged = self.shared.acknowledged().clone();
-        let output = self.dialect.run(lab, 30, self.dialect.read)?;
+        let output = self.dialect.run(lab, FLOATING_IP, 30, self.dialect.read)?;
         ensure!(
             output.status.success(),
             "{}: {}",
@@ -115,7 +155,6 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.shared.is_over.store(true, Ordering::Relaxed);
-        let _ = self.thread.take().map(JoinHandle::join);
+        self.end();
     }
 }
