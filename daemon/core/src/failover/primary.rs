@@ -29,7 +29,8 @@ pub(super) fn review(member: Member<'_>) -> Vec<ExecutorInput<'static>> {
                 inputs.push(ExecutorInput::Signal(SignalChange::Publish(signal)));
             }
         }
-        let is_superseded: bool = member.executor.was_primary(key) && is_in_doubt(member, key);
+        let is_superseded: bool =
+            member.executor.has_given_up(key) || member.executor.was_primary(key) && is_in_doubt(member, key);
         if is_superseded && context.mutation != Mutation::SupersededStays {
             inputs.push(ExecutorInput::Superseded(key.clone()));
         }
@@ -41,9 +42,9 @@ pub(super) fn review(member: Member<'_>) -> Vec<ExecutorInput<'static>> {
 pub(super) fn keeps_gate_shut(member: Member<'_>, key: &Key, record: &Record) -> bool {
     // What the previous daemon has left has no role until it is probed.
     let may_be_primary: bool = record.role == Role::Started || member.executor.was_primary(key);
-    member.executor.has_leased_primary(key)
-        && may_be_primary
-        && is_in_doubt(member, key)
+    let may_be_superseded: bool =
+        member.executor.has_leased_primary(key) && may_be_primary && is_in_doubt(member, key);
+    (may_be_superseded || member.executor.has_given_up(key))
         && member.context.mutation != Mutation::SupersededOpens
 }
 

@@ -126,7 +126,9 @@ impl Board<'_> {
         for (single, resource, instance) in self.active_on(host) {
             let unit = &self.units[single];
             let is_lost = !self.is_here(host);
-            if unit.orphan || is_lost && (self.hosts[host].excused || self.is_taken_over(single, instance)) {
+            // Maintenance does not keep a primary that its gate has silenced from being replaced.
+            let is_excused: bool = self.hosts[host].excused && !self.has_leased_primary(single);
+            if unit.orphan || is_lost && (is_excused || self.is_taken_over(single, instance)) {
                 continue;
             }
             let is_cheap = self.is_cheap(single) && instance.role != Role::Promoted;

@@ -2,7 +2,7 @@
 //! or is a superseded primary.
 
 use super::board::{Board, Cause, HostId, Shape, Unit, UnitId};
-use super::desired::{Fence, Role};
+use super::desired::Fence;
 use super::score::Score;
 
 fn is_gated(unit: &Unit) -> bool {
@@ -31,13 +31,13 @@ impl Board<'_> {
         self.units[single].resource.is_some_and(|resource| self.resources[resource].has_leased_primary())
     }
 
-    /// Where this instance is a failed primary under the lease, which no plan stops.
+    /// Where this instance under the lease has failed, as a superseded primary does, and no plan stops it.
     fn host_of_stuck_primary(&self, single: UnitId) -> Option<HostId> {
         let unit: &Unit = &self.units[single];
         let host: HostId =
             *unit.active.first().filter(|_| !unit.managed && self.has_leased_primary(single))?;
         let instance = self.record(single, host)?;
-        (instance.role == Role::Promoted && instance.failed.is_some()).then_some(host)
+        instance.failed.is_some().then_some(host)
     }
 }
 

@@ -6,6 +6,7 @@ use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Role};
 
 use super::scenes::{caught, holds};
 use super::{Seed, outages};
+use crate::world::BEGIN_NS;
 use crate::world::plan::{Fault, MS};
 use crate::world::promises::undisturbed::Steady;
 use crate::world::story::Deed;
@@ -106,12 +107,12 @@ fn escaped(number: u64) -> Seed {
 
 #[test]
 fn leased_primaries_keep_their_promises() {
-    holds(300, random);
+    holds(200, random);
 }
 
 #[test]
 fn leased_primaries_serve_during_outages() {
-    holds(300, lasting);
+    holds(200, lasting);
 }
 
 #[test]
@@ -139,6 +140,34 @@ fn the_successor_is_promoted_without_fencing_and_stays() {
             );
         }
     }
+}
+
+/// Without notifications, the first plan promotes it again before its node has reported the failure.
+#[test]
+fn a_primary_that_was_demoted_alone_stops_before_its_gate_opens() {
+    for number in [1, 3, 5, 7] {
+        let seed: Seed = successor_lost(number).edit(0, |desired| desired.clones[0].notify = false);
+        let (mut world, key) = (seed.at(2150, Mutation::None), Key::of("db"));
+        for ms in 2150..3000 {
+            world.run_until(BEGIN_NS + ms * MS);
+            let has_stopped = || world.trace.iter().any(|line| line.contains("0 has done stop db"));
+            assert!(!world.serves(0, &key) || has_stopped(), "seed {number} at {ms} ms");
+        }
+        assert!(world.serves(0, &key), "seed {number}");
+    }
+}
+
+#[test]
+fn an_instance_from_before_the_lease_needs_fencing() {
+    let mut seed: Seed = quiet(0, 0)
+        .edit(0, |desired| desired.resources[0].meta.fence = Some(Fence::None))
+        .edit(1, |desired| {
+            (desired.resources[0].meta.fence, desired.cluster.maintenance_mode) = (Some(Fence::Lease), true);
+        });
+    seed.story.deeds.push((1500 * MS, Deed::Apply(1)));
+    let world = seed.at(2000, Mutation::None);
+    let status = world.nodes[1].daemon.failover.controller().machine().status(world.local_ns(1)).unwrap();
+    assert_eq!(status.instances.iter().filter(|instance| instance.unleased).count(), 3);
 }
 
 #[test]

@@ -56,6 +56,8 @@ pub(super) struct Executor {
     unreported: Vec<PreparedStart>,
     /// Instances that were demoted while their gate may have been closed. Their connections may still hold replies of then.
     demoted_unheard: BTreeSet<Key>,
+    /// Superseded primaries that have yet to stop.
+    given_up: BTreeSet<Key>,
     /// That is logged once in each view.
     has_dropped_attribute: bool,
     outputs: VecDeque<ExecutorOutput>,

@@ -183,6 +183,7 @@ impl Own {
     ) -> Vec<Update> {
         let mut news = self.renew(catalogue, outputs);
         news.extend(self.adopt(catalogue));
+        news.extend(self.note_ungated_primaries(catalogue));
         news
     }
 
@@ -577,16 +578,16 @@ impl Own {
         let is_late = || {
             let fence = catalogue.and_then(|catalogue| catalogue.fence(&key.resource));
             let leasable = self.definitions.get(key).is_some_and(|resource| can_be_leased(resource));
-            let was_leased: bool =
-                self.definitions.get(key).is_some_and(|resource| resource.has_leased_primary());
-            (fence == Some(Fence::Required) && leasable || was_leased) && !record.is_unleased
+            (fence == Some(Fence::Required) && leasable || self.has_leased_primary(key))
+                && !record.is_unleased
         };
         self.is_leased(key, catalogue) || is_late()
     }
 
-    /// What an instance was started or last probed with.
-    pub(super) fn definition(&self, key: &Key) -> Option<&Resource> {
-        self.definitions.get(key).map(Arc::as_ref)
+    /// Whether an instance was started or last probed as an OCF resource under the lease.
+    pub(super) fn has_leased_primary(&self, key: &Key) -> bool {
+        let mut known = self.definitions.get(key).into_iter().chain(self.unverified.get(key));
+        known.any(|resource| resource.has_leased_primary())
     }
 
     /// What keeps something single that is not configured any more, as far as this node knows.

@@ -16,7 +16,12 @@ const SUPERSEDED: &str =
 impl Executor {
     /// Whether an instance was started under the lease, or would be.
     pub(crate) fn has_leased_primary(&self, key: &Key) -> bool {
-        self.own.definition(key).is_some_and(|resource| resource.has_leased_primary())
+        self.own.has_leased_primary(key)
+    }
+
+    /// Whether an instance was found to be superseded, and has not stopped since. No later promotion undoes that.
+    pub(crate) fn has_given_up(&self, key: &Key) -> bool {
+        self.given_up.contains(key)
     }
 
     /// Whether a process behind the gate may have acted as the primary, and has not ended that in good order.
@@ -49,19 +54,20 @@ impl Executor {
     /// Takes the result of an action on this node.
     pub(super) fn note_demotion(&mut self, update: &Update, context: &NodeContext) {
         let is_heard: bool = context.quorate && !context.is_over && !self.own.traits.is_silent;
-        match update.ended {
-            Some((Task::Demote, _)) if !is_heard && self.has_leased_primary(&update.key) => {
-                self.demoted_unheard.insert(update.key.clone());
-            }
-            Some((Task::Stop | Task::Start | Task::Promote, true)) => {
-                self.demoted_unheard.remove(&update.key);
-            }
-            _ => {}
+        let is_demotion: bool = matches!(update.ended, Some((Task::Demote, _)));
+        if !update.record.is_active() {
+            self.demoted_unheard.remove(&update.key);
+            self.given_up.remove(&update.key);
+        } else if is_demotion && !is_heard && self.has_leased_primary(&update.key) {
+            self.demoted_unheard.insert(update.key.clone());
+        } else if update.ended == Some((Task::Promote, true)) {
+            self.demoted_unheard.remove(&update.key);
         }
     }
 
     /// Has the instance restarted, as fencing would. A score that favours its promotion dates from before, and goes too.
     pub(super) fn give_up_primary(&mut self, key: Key, now: Moment) {
+        self.given_up.insert(key.clone());
         let score: Option<Score> = self.own.records.get(&key).and_then(|record| record.promotion);
         if score >= Some(Score::ZERO) {
             for name in self.own.score_attributes(&key) {

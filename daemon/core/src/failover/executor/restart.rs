@@ -17,6 +17,7 @@ impl Executor {
             unreported: _,
             // A limit of the lease: see its design page.
             demoted_unheard: _,
+            given_up: _,
             // Of one view.
             orders_received: _,
             has_prepared: _,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{Own, can_be_leased};
 use crate::failover::catalogue::{Catalogue, digest_of};
-use crate::failover::message::{Definition, Ended, Key, Update};
+use crate::failover::message::{Definition, Ended, Key, Record, Update};
 use crate::policy::desired::{Fence, Resource, Role};
 use crate::policy::plan::Task;
 
@@ -47,6 +47,17 @@ impl Own {
         let is_known: bool = std::mem::replace(&mut record.is_unleased, true);
         let reason = "it runs outside its gate, and needs fencing until it is restarted".to_string();
         (!is_known && record.is_active()).then(|| Update { key, record: record.clone(), ended: None, reason })
+    }
+
+    /// The same for instances that were started or found before their resource asked for the lease.
+    pub(super) fn note_ungated_primaries(&mut self, catalogue: &Catalogue) -> Vec<Update> {
+        let mut news: Vec<Update> = Vec::new();
+        for key in &catalogue.leased_primaries {
+            if self.records.get(key).is_some_and(Record::is_active) && !self.has_leased_primary(key) {
+                news.extend(self.note_escape(key.clone()));
+            }
+        }
+        news
     }
 
     /// It was reported as running, and is not here. The news.
@@ -102,8 +113,16 @@ impl Own {
             return ended;
         };
         record.definition = digest(asked);
+        let is_on_wrong_side: bool = asked.has_leased_primary() != former.has_leased_primary()
+            && asked.has_leased_primary() == record.is_unleased;
         match ended {
             _ if task != Task::Probe => ended,
+            // No agent sees the gate, so only a restart gives it the protection that is configured now.
+            Ended::Well | Ended::Promoted if is_on_wrong_side => {
+                record.definition = Definition::Unknown;
+                self.definitions.insert(key.clone(), former);
+                ended
+            }
             Ended::Well | Ended::Promoted => ended,
             _ if digest(&former) != record.definition => {
                 record.definition = Definition::Unknown;

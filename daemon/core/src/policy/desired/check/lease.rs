@@ -33,6 +33,20 @@ impl Check<'_> {
                 "put it in a clone with promotable = true, and without globally_unique or promoted_max; or set fence = \"required\"",
             );
         }
+        if !self.desired.cluster.enable_startup_probes {
+            self.fault(
+                place,
+                "with fence = \"lease\", a new daemon has to probe it for its role",
+                "remove enable_startup_probes = false from [cluster]",
+            );
+        }
+        if self.desired.migration.is_some() {
+            self.fault(
+                place,
+                "fence = \"lease\" would silence it under the other engine",
+                "set fence = \"required\" until the takeover is complete",
+            );
+        }
         // A superseded primary is recovered as after a failed probe. If that were ignored, its gate would stay shut.
         let ignores_probes: bool = resource.operations.iter().any(|operation| {
             (operation.action, operation.interval_ms, operation.on_fail)
@@ -86,6 +100,7 @@ mod tests {
             (format!("{DB}{LEASE}"), "only the one promoted instance"),
             (format!("{DB}{LEASE}{CLONE}promoted_max = 2"), "only the one promoted instance"),
             (format!("{DB}{LEASE}{CLONE}globally_unique = true"), "only the one promoted instance"),
+            (format!("cluster.enable_startup_probes = false\n{DB}{LEASE}{CLONE}"), "has to probe it"),
             (format!("{DB}{LEASE}{ignore}{CLONE}"), "cannot have on_fail"),
             (format!("{DB}{LEASE}{CLONE}").replace("ocf", "lsb"), "this kind of resource"),
             (format!("{DB}{CLONE}[[template]]\nname = 'all'\nkind = 'ocf'\n{LEASE}"), "does not inherit"),
