@@ -72,7 +72,7 @@ mod tests {
 
     /// How `db` is protected, or the first fault.
     fn protection(text: &str) -> Result<Fence, String> {
-        let desired: Desired = toml::from_str(text).unwrap();
+        let desired: Desired = toml::from_str(text).expect("a configuration");
         if let Some(fault) = desired.check(&["n1"]).first() {
             return Err(fault.to_string());
         }
