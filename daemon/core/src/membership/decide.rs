@@ -327,7 +327,7 @@ impl Membership {
         self.announced_front != 0
             && ballot.has_quorum(view.members)
             && ballot.has_quorum(!informed)
-            && self.mutation != Mutation::BootedInFront
+            && !matches!(self.mutation, Mutation::BootedInFront | Mutation::ContinuityAssumed)
     }
 
     /// Whether the choice is installed.
