@@ -33,7 +33,7 @@ fn late(link: u8, slot: u8, now_ns: u64) -> Input {
 
 /// A detector with all of its peers up on all of its links.
 fn detector(peers: u8, links: u8) -> Detector {
-    let times = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS };
+    let times = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS, margin_ns: 0 };
     let config = Config {
         own: 0,
         peers: (1..=peers).collect(),

@@ -16,6 +16,7 @@ pub mod histogram;
 pub mod lease;
 pub mod limits;
 pub mod maps;
+pub mod margin;
 pub mod pacing;
 pub mod siphash;
 pub mod slot;

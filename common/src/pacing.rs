@@ -75,8 +75,7 @@ impl BeatAlignment {
         interval_ns >= 1_000_000 && interval_ns <= 10_000_000
     }
 
-    /// With aligned beats, the last tolerated heartbeat is due at the very timeout. The detector waits this much longer. The default wait for
-    /// the lease is longer still.
+    /// With aligned beats, the last tolerated heartbeat is due at the very timeout. The detector waits this much longer.
     pub const fn margin_ns(interval_ns: u64) -> u64 {
         if Self::suits(interval_ns) { interval_ns / 8 } else { 0 }
     }

@@ -221,6 +221,7 @@ pub fn expire(row: &impl Words, session: u64, index: usize, now_ns: u64, report:
     let planned_ns = if planned_ns == 0 { now_ns } else { planned_ns };
     let (interval_ns, deadline_ns) = (row.load(word::INTERVAL_NS), row.load(word::DEADLINE_NS));
     let credit = Credit { ns: row.load(word::CREDIT_NS), since_ns: row.load(word::CREDIT_SINCE_NS) };
+    let credit = credit.since_heard(row.load(word::HEARD_NS));
     let credit = credit.after_tick(planned_ns, now_ns, TICK_LATE_NS, deadline_ns);
     row.store(word::CREDIT_NS, credit.ns);
     row.store(word::CREDIT_SINCE_NS, credit.since_ns);

@@ -119,6 +119,11 @@ impl Watch {
     }
 }
 
+/// The earliest of the last proofs of the cells that wait for an answer; `u64::MAX` if none waits.
+pub fn oldest_asked_ns<'a>(cells: impl IntoIterator<Item = &'a Watch>) -> u64 {
+    cells.into_iter().filter(|watch| watch.is_asked()).map(|watch| watch.heard_ns).min().unwrap_or(u64::MAX)
+}
+
 /// What the timer finds out before it accuses anybody: which cell is late first, and who was heard last.
 ///
 /// Three looks over all cells, each of which changes one value: the verifier follows no more. The second and the third are
@@ -206,6 +211,14 @@ pub struct Credit {
 }
 
 impl Credit {
+    /// The credit without the stalls that ended before `oldest_ns`, as [`oldest_asked_ns`] gives it. Those have delayed no answer that is
+    /// still missing, and would only delay the report of a later crash.
+    #[inline(always)]
+    pub const fn since_heard(self, oldest_ns: u64) -> Self {
+        let most_ns: u64 = self.since_ns.saturating_sub(oldest_ns);
+        if self.ns > most_ns { Self { ns: most_ns, ..self } } else { self }
+    }
+
     /// The credit after a tick that was planned for `planned_ns` and ran at `now_ns`, `late_ns` being what counts
     /// as a stall. The credit is kept while a deadline that was running in the stall can still be running.
     #[inline(always)]
@@ -290,6 +303,16 @@ mod tests {
     }
 
     #[test]
+    fn only_stalls_since_a_missing_peer_was_heard_are_credited() {
+        let stalled = Credit::default().after_tick(100 * MS, 240 * MS, MS / 2, 5 * MS);
+        let credit_ms = |cells: &[Watch]| stalled.since_heard(oldest_asked_ns(cells)).ns / MS;
+        assert_eq!(credit_ms(&[cell(99, 100), cell(241, 242)]), 140, "one was not heard since");
+        assert_eq!(credit_ms(&[cell(200, 201)]), 40, "another CPU took a frame in meanwhile");
+        assert_eq!(credit_ms(&[cell(241, 242), cell(241, 0)]), 0, "it crashed after the stall");
+        assert_eq!(credit_ms(&[cell(99, 0)]), 0, "its time begins with the next probe");
+    }
+
+    #[test]
     fn short_stalls_do_not_sustain_a_large_credit() {
         let mut credit = Credit::default().after_tick(100 * MS, 300 * MS, MS / 2, 5 * MS);
         for at_ms in (350..10_000).step_by(50) {
@@ -313,6 +336,7 @@ mod tests {
                     if stall == first {
                         (heard_ms, ran_ms) = (now_ms, 0);
                     }
+                    credit = credit.since_heard(heard_ms * MS);
                     credit = credit.after_tick(now_ms * MS, (now_ms + stall_ms) * MS, MS / 2, 5 * MS);
                     now_ms += stall_ms;
                     let is_late = cell(heard_ms, heard_ms).is_late(now_ms * MS, credit.ns);
@@ -328,7 +352,7 @@ mod tests {
         let (mut told, mut cells) = ([0; N], last_ms.map(|(_, last)| cell(last.min(100), 0)));
         for now_ms in 100..until_ms {
             let now_ns = now_ms * MS;
-            *credit = credit.after_tick(now_ns, now_ns, MS / 2, 5 * MS);
+            *credit = credit.since_heard(oldest_asked_ns(&cells)).after_tick(now_ns, now_ns, MS / 2, 5 * MS);
             for (cell, (_, last)) in cells.iter_mut().zip(last_ms) {
                 if now_ms <= last {
                     (cell.heard_ns, cell.unanswered_ns) = (now_ns, 0);

@@ -27,7 +27,8 @@ static ONE: Mutex<()> = Mutex::new(());
 fn plane() -> Option<(MutexGuard<'static, ()>, KernelPlane)> {
     let one = ONE.lock().unwrap_or_else(PoisonError::into_inner);
     let identity = Identity { slot: 0, config_version: 1, keys: FrameKeys::one(77, KEY) };
-    let link = PlaneLink { id: 0, port: 5405, interval_ns: 1_000_000_000, deadline_ns: 4_000_000_000 };
+    let link =
+        PlaneLink { id: 0, port: 5405, interval_ns: 1_000_000_000, deadline_ns: 4_000_000_000, margin_ns: 0 };
     let made =
         ringbeat_ebpf_object::KERNEL.ok_or_else(|| "no kernel programs in this build".to_owned()).and_then(
             |object| KernelPlane::start(object, identity, &[link], None).map_err(|error| chain(&error)),

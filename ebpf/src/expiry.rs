@@ -94,12 +94,17 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
         }
         let deadline_max_ns = atomic::load(addr_of!((*node).deadline_max_ns));
         let late_ns = now_ns.saturating_sub(planned_ns);
-        let credit = Credit {
+        let cells = addr_of_mut!((*watches).cells).cast();
+        let mut credit = Credit {
             ns: atomic::load(addr_of!((*tick).credit.ns)),
             since_ns: atomic::load(addr_of!((*tick).credit.since_ns)),
+        };
+        if credit.ns != 0 {
+            let mut oldest = Look { cells, than_ns: 0, found: u64::MAX, at: 0 };
+            bpf_loop(SLOTS_MAX as u32, oldest_step as *mut c_void, addr_of_mut!(oldest).cast(), 0);
+            credit = credit.since_heard(oldest.found);
         }
-        .after_tick(planned_ns, now_ns, TICK_LATE_NS, deadline_max_ns);
-        let cells = addr_of_mut!((*watches).cells).cast();
+        let credit = credit.after_tick(planned_ns, now_ns, TICK_LATE_NS, deadline_max_ns);
         let survey = survey(cells, now_ns, credit.ns);
         let credit = credit.after_silence(&survey, now_ns);
         atomic::store(addr_of_mut!((*tick).credit.ns), credit.ns);
@@ -279,6 +284,19 @@ extern "C" fn newest_step(number: u64, look: *mut Look) -> i64 {
         let at = (*look).cells.add(number as usize & (SLOTS_MAX - 1));
         let watch = read(at, atomic::load(addr_of!((*at).state)));
         if watch.is_heard_after((*look).found) {
+            (*look).found = watch.heard_ns;
+        }
+    }
+    0
+}
+
+/// Looks for the earliest last proof of the cells that wait for an answer.
+extern "C" fn oldest_step(number: u64, look: *mut Look) -> i64 {
+    // SAFETY: as in `earliest_step`.
+    unsafe {
+        let at = (*look).cells.add(number as usize & (SLOTS_MAX - 1));
+        let watch = read(at, atomic::load(addr_of!((*at).state)));
+        if watch.is_asked() && watch.heard_ns < (*look).found {
             (*look).found = watch.heard_ns;
         }
     }

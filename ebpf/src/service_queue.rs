@@ -28,7 +28,12 @@ pub(crate) fn learn_level(packet: *mut __sk_buff) {
         return;
     }
     for level in 1..=LEVEL_MAX {
-        if ancestor(packet, level) == gated_id {
+        let id: u64 = ancestor(packet, level);
+        // The packets of a systemd unit are from another branch, which ends early.
+        if id == 0 {
+            return;
+        }
+        if id == gated_id {
             if let Some(words) = maps::SERVICE_CGROUP.get_ptr_mut(0) {
                 // SAFETY: a valid map value.
                 unsafe { atomic::store(&raw mut (*words)[1], level) };

@@ -1,5 +1,7 @@
 //! Link timeouts longer than the kernel can count, and clusters that must ride out every shorter blip.
 
+use ringbeat_common::margin::MarginRule;
+
 use crate::{Config, Link};
 
 /// The longest timeout that the kernel counts: it has 32 bits for it, in ns. The detector waits out the rest.
@@ -27,6 +29,16 @@ impl Link {
 }
 
 impl Config {
+    /// See [`MarginRule::has_drift_wait`].
+    pub const fn has_drift_wait(&self) -> bool {
+        self.corosync.is_none() && self.cluster.clock_drift_percent.is_none()
+    }
+
+    /// The rule for the detector's margin on a link of this cluster with this timing.
+    pub const fn margin_rule(&self, interval_ns: u64, timeout_ns: u64) -> MarginRule {
+        MarginRule { interval_ns, timeout_ns, has_drift_wait: self.has_drift_wait() }
+    }
+
     /// The timeout of the slowest link, in ns.
     pub fn timeout_ns(&self) -> u64 {
         self.links().iter().map(Link::deadline_ns).max().unwrap_or(0)

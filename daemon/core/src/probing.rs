@@ -87,8 +87,12 @@ mod tests {
     impl Pair {
         /// Links by id, interval and count, some time after the start.
         fn new(links: &[(u8, u64, u64)]) -> Self {
-            let times =
-                |&(link, ms, count)| LinkTimes { link, interval_ns: ms * MS, deadline_ns: ms * MS * count };
+            let times = |&(link, ms, count)| LinkTimes {
+                link,
+                interval_ns: ms * MS,
+                deadline_ns: ms * MS * count,
+                margin_ns: 0,
+            };
             let links: Vec<_> = links.iter().map(times).collect();
             let policies = [0, 1].map(|own| ProbePolicy::new(own, &links, 100 * MS));
             let mut pair = Self { links, policies, counters: Default::default(), now_ns: 0 };

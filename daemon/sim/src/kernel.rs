@@ -15,7 +15,7 @@ use ringbeat_common::pacing::BeatAlignment;
 use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::userspace;
 use ringbeat_common::view::View;
-use ringbeat_common::watch::{Credit, Survey, Watch, state};
+use ringbeat_common::watch::{Credit, Survey, Watch, oldest_asked_ns, state};
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::node::supervisor::{self, Handover};
 use ringbeat_core::probing::ProbePolicy;
@@ -92,13 +92,13 @@ impl Kernel {
         let node = Node {
             incarnation,
             slot: u64::from(slot),
-            deadline_max_ns: links.iter().map(|link| link.deadline_ns).max().unwrap_or(0),
+            deadline_max_ns: links.iter().map(LinkTimes::watched_ns).max().unwrap_or(0),
             interval_min_ns: links.iter().map(|link| link.interval_ns).min().unwrap_or(0),
             ..Node::default()
         };
         let cells = links.iter().map(|link| {
             let watch = Watch {
-                deadline_ns: (link.deadline_ns + BeatAlignment::margin_ns(link.interval_ns)) as u32,
+                deadline_ns: link.watched_ns() as u32,
                 interval_ns: link.interval_ns as u32,
                 ..Watch::default()
             };
@@ -268,6 +268,10 @@ impl Kernel {
 
     /// The timer; leaves the time of its next run in `next_ns`.
     pub(crate) fn tick(&mut self, now_ns: u64) {
+        if self.credit.ns != 0 {
+            let watches = self.cells.iter().flatten().map(|cell| &cell.watch);
+            self.credit = self.credit.since_heard(oldest_asked_ns(watches));
+        }
         if self.broken != Broken::Credit {
             let deadline_max_ns = self.node.deadline_max_ns;
             self.credit = self.credit.after_tick(self.next_ns, now_ns, TICK_LATE_NS, deadline_max_ns);
@@ -334,12 +338,9 @@ impl supervisor::Kernel for Kernel {
         self.links[usize::from(times.link)] = *times;
         self.policy = ProbePolicy::new(self.node.slot as u8, &self.links, HOLD_NS);
         for Cell { watch, .. } in &mut self.cells[usize::from(times.link)] {
-            (watch.interval_ns, watch.deadline_ns) = (
-                times.interval_ns as u32,
-                (times.deadline_ns + BeatAlignment::margin_ns(times.interval_ns)) as u32,
-            );
+            (watch.interval_ns, watch.deadline_ns) = (times.interval_ns as u32, times.watched_ns() as u32);
         }
-        self.node.deadline_max_ns = self.links.iter().map(|link| link.deadline_ns).max().unwrap_or(0);
+        self.node.deadline_max_ns = self.links.iter().map(LinkTimes::watched_ns).max().unwrap_or(0);
         self.node.interval_min_ns = self.links.iter().map(|link| link.interval_ns).min().unwrap_or(0);
     }
 

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ringbeat_config::Config;
+use ringbeat_core::detector::LinkTimes;
 use ringbeat_mailbox::{Sender, Wake};
 
 pub use self::accept_local::AcceptLocal;
@@ -76,8 +77,8 @@ impl Network {
     }
 
     /// Changes the timing by which a link is probed. The plane has its own copy.
-    pub fn set_timing(&self, link: u8, interval_ns: u64, deadline_ns: u64) {
-        self.set.set_timing(link, interval_ns, deadline_ns);
+    pub fn set_timing(&self, times: &LinkTimes) {
+        self.set.set_timing(times);
     }
 
     /// Has the datapath of the link at this position repaired.

@@ -21,7 +21,7 @@ use crate::exit::{Exit, Refusal};
 use crate::netlink::GROUPS_ADDRESS;
 use crate::netlink::{GROUP_LINK, GROUP_TC, Subscription};
 use crate::plane::link_set::LinkSet;
-use crate::plane::{KernelPlane, Mode};
+use crate::plane::{KernelPlane, Mode, PlaneLink};
 use crate::sockets::SocketError;
 use crate::sys::clock::timespec;
 
@@ -71,8 +71,11 @@ impl NetworkWatcher {
         let interfaces = Interfaces::read().map_err(|error| failed(&error))?;
         let interfaces = InterfaceTable::new(interfaces);
         let nudge = Wake::new().map_err(|error| failed(&error))?;
-        let shared: Vec<_> =
-            config.links().iter().map(|link| Arc::new(SharedLink::new(link.into()))).collect();
+        let shared: Vec<_> = config
+            .links()
+            .iter()
+            .map(|link| Arc::new(SharedLink::new(PlaneLink::new(config, link))))
+            .collect();
         let watched = |(index, shared)| WatchedLink::new(config, index, Arc::clone(shared));
         let mut watcher = Self {
             links: shared.iter().enumerate().map(watched).collect(),

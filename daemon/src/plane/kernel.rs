@@ -340,7 +340,7 @@ impl KernelPlane {
         let set = |offset, value: Option<u64>| {
             self.node.word(0, offset).store(value.unwrap_or(0), Ordering::SeqCst)
         };
-        set(offset_of!(Node, deadline_max_ns), self.links.iter().map(|link| link.deadline_ns).max());
+        set(offset_of!(Node, deadline_max_ns), self.links.iter().map(PlaneLink::watched_ns).max());
         set(offset_of!(Node, interval_min_ns), self.links.iter().map(|link| link.interval_ns).min());
         set(offset_of!(Node, config_version), Some(self.identity.config_version));
     }

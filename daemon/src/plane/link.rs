@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use ringbeat_control::{BondReport, DatapathReason};
+use ringbeat_core::detector::LinkTimes;
 
 use super::{Mode, PlaneLink};
 use crate::sockets::{BoundInterface, LinkPath, LinkSockets};
@@ -97,6 +98,7 @@ pub struct SharedLink {
     pub port: u16,
     interval_ns: AtomicU64,
     deadline_ns: AtomicU64,
+    margin_ns: AtomicU64,
     /// When its next probe is due. A test session sends its probes at the same point of the interval.
     pub next_probe_ns: AtomicU64,
     pub(crate) binding: ArcSwap<LinkBinding>,
@@ -114,6 +116,7 @@ impl SharedLink {
             port: link.port,
             interval_ns: link.interval_ns.into(),
             deadline_ns: link.deadline_ns.into(),
+            margin_ns: link.margin_ns.into(),
             next_probe_ns: 0.into(),
             stuck_peers: 0.into(),
             binding: ArcSwap::default(),
@@ -128,12 +131,14 @@ impl SharedLink {
             port: self.port,
             interval_ns: self.interval_ns.load(Ordering::Relaxed),
             deadline_ns: self.deadline_ns.load(Ordering::Relaxed),
+            margin_ns: self.margin_ns.load(Ordering::Relaxed),
         }
     }
 
-    pub(super) fn set_timing(&self, interval_ns: u64, deadline_ns: u64) {
-        self.interval_ns.store(interval_ns, Ordering::Relaxed);
-        self.deadline_ns.store(deadline_ns, Ordering::Relaxed);
+    pub(super) fn set_timing(&self, times: &LinkTimes) {
+        self.interval_ns.store(times.interval_ns, Ordering::Relaxed);
+        self.deadline_ns.store(times.deadline_ns, Ordering::Relaxed);
+        self.margin_ns.store(times.margin_ns, Ordering::Relaxed);
     }
 
     /// The present binding, for a short look.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
+use ringbeat_core::detector::LinkTimes;
 
 use super::link::SharedLink;
 use crate::sys::clock::{sleep_unless_changed, wake_sleepers};
@@ -43,9 +44,9 @@ impl LinkSet {
     }
 
     /// Changes the timing of a link.
-    pub fn set_timing(&self, link: u8, interval_ns: u64, deadline_ns: u64) {
-        if let Some(link) = self.links().iter().find(|it| it.id == link) {
-            link.set_timing(interval_ns, deadline_ns);
+    pub fn set_timing(&self, times: &LinkTimes) {
+        if let Some(link) = self.links().iter().find(|link| link.id == times.link) {
+            link.set_timing(times);
             self.announce();
         }
     }

@@ -46,6 +46,7 @@ use ringbeat_common::event::Event;
 use ringbeat_common::maps::{Counters, Desired, GateLog, Tick};
 use ringbeat_common::slot::Slot;
 use ringbeat_common::watch::Watch;
+use ringbeat_core::detector::LinkTimes;
 
 pub use gates::KernelGates;
 pub use kernel::KernelPlane;
@@ -95,23 +96,31 @@ pub struct PlaneLink {
     pub interval_ns: u64,
     /// Silence that is late, in ns.
     pub deadline_ns: u64,
+    /// The timer waits this much longer, in ns.
+    pub margin_ns: u64,
 }
 
-impl From<&ringbeat_config::Link> for PlaneLink {
-    fn from(link: &ringbeat_config::Link) -> Self {
+impl PlaneLink {
+    /// A link of this configuration.
+    pub fn new(config: &ringbeat_config::Config, link: &ringbeat_config::Link) -> Self {
         Self {
             id: link.id(),
             port: link.port(),
             interval_ns: link.interval_ns(),
             deadline_ns: link.kernel_deadline_ns(),
+            margin_ns: config.margin_rule(link.interval_ns(), link.deadline_ns()).margin_ns(),
         }
     }
-}
 
-impl PlaneLink {
+    /// Its timing.
+    pub const fn times(&self) -> LinkTimes {
+        let Self { id, interval_ns, deadline_ns, margin_ns, .. } = *self;
+        LinkTimes { link: id, interval_ns, deadline_ns, margin_ns }
+    }
+
     /// The silence after which the timer reports a peer.
     pub const fn watched_ns(&self) -> u64 {
-        self.deadline_ns + ringbeat_common::pacing::BeatAlignment::margin_ns(self.interval_ns)
+        self.times().watched_ns()
     }
 }
 

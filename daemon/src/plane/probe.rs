@@ -91,13 +91,8 @@ impl ProbeSchedule {
     }
 
     fn policy(&self, own: u8) -> ProbePolicy {
-        let links = self.links.iter().map(|(link, _)| link.plane());
-        let times = links.map(|it| LinkTimes {
-            link: it.id,
-            interval_ns: it.interval_ns,
-            deadline_ns: it.deadline_ns,
-        });
-        ProbePolicy::new(own, &times.collect::<Vec<_>>(), HOLD_NS)
+        let times: Vec<LinkTimes> = self.links.iter().map(|(link, _)| link.plane().times()).collect();
+        ProbePolicy::new(own, &times, HOLD_NS)
     }
 
     /// The interval, if all links have the same.

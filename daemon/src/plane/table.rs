@@ -19,7 +19,7 @@ use ringbeat_common::maps::{Counters, Latch, Node, Tick, Trips, latch};
 use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::test_session::{self, cell_row};
 use ringbeat_common::userspace;
-use ringbeat_common::watch::{Survey, Watch, state};
+use ringbeat_common::watch::{Survey, Watch, oldest_asked_ns, state};
 
 use super::cell_reader::CellSample;
 use super::lease::{LeaseCells, LeaseMemory};
@@ -269,6 +269,9 @@ impl Table {
     /// The timer, planned for `planned_ns`; gives the time of its next run.
     pub fn expire(&mut self, planned_ns: u64, now_ns: u64) -> u64 {
         let tick = &mut self.tick;
+        if tick.credit.ns != 0 {
+            tick.credit = tick.credit.since_heard(oldest_asked_ns(self.watches.iter()));
+        }
         tick.credit = tick.credit.after_tick(planned_ns, now_ns, TICK_LATE_NS, self.node.deadline_max_ns);
         let late_ns = now_ns.saturating_sub(planned_ns);
         tick.runs += 1;
@@ -314,7 +317,7 @@ impl Table {
     pub fn reconfigure(&mut self, links: &[PlaneLink], config_version: u64) {
         self.links = links.to_vec();
         self.node.config_version = config_version;
-        self.node.deadline_max_ns = links.iter().map(|link| link.deadline_ns).max().unwrap_or(0);
+        self.node.deadline_max_ns = links.iter().map(PlaneLink::watched_ns).max().unwrap_or(0);
         self.node.interval_min_ns = links.iter().map(|link| link.interval_ns).min().unwrap_or(0);
         for link in links {
             for watch in &mut self.watches[cell(link.id, 0)..][..NODES_MAX] {
@@ -380,7 +383,7 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     fn table(slot: u8) -> Table {
-        let link = PlaneLink { id: 0, port: 5405, interval_ns: MS, deadline_ns: 5 * MS };
+        let link = PlaneLink { id: 0, port: 5405, interval_ns: MS, deadline_ns: 5 * MS, margin_ns: MS / 8 };
         let mut table =
             Table::new(Identity { slot, config_version: 1, keys: FrameKeys::one(9, KEY) }, &[link]);
         table.node.incarnation = u64::from(slot) + 100;

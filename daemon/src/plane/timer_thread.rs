@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS};
 use ringbeat_common::maps::{Node, Tick, Watches};
-use ringbeat_common::watch::Survey;
+use ringbeat_common::watch::{Survey, oldest_asked_ns};
 use ringbeat_common::{test_session, userspace};
 
 use super::attach::InterfaceProgram;
@@ -58,7 +58,8 @@ impl TimerThread {
     /// A step that fails is repeated in the next run.
     fn check_cells(&self, tick: &mut Tick, now_ns: u64) {
         let (node, mut watches, late_ns) = (self.node.copy(0), self.watches.copy(0), now_ns - tick.next_ns);
-        let credit = tick.credit.after_tick(tick.next_ns, now_ns, TICK_LATE_NS, node.deadline_max_ns);
+        let credit = tick.credit.since_heard(oldest_asked_ns(&watches.cells));
+        let credit = credit.after_tick(tick.next_ns, now_ns, TICK_LATE_NS, node.deadline_max_ns);
         let cells =
             watches.cells.iter().enumerate().map(|(index, watch)| ((index % NODES_MAX) as u64, watch));
         tick.credit = credit.after_silence(&Survey::of(cells, credit.ns, now_ns + TICK_MAX_NS), now_ns);

@@ -122,11 +122,7 @@ impl EventWriter {
     pub(super) fn tell(&mut self, told: &Told, links: &[PlaneLink], detector: &Detector) {
         let shared =
             links.iter().filter(|link| told.slot.is_none_or(|slot| detector.shares_link(link.id, slot)));
-        let times = shared.map(|link| LinkTimes {
-            link: link.id,
-            interval_ns: link.interval_ns,
-            deadline_ns: link.deadline_ns,
-        });
+        let times = shared.map(PlaneLink::times);
         self.append(self.names.of_detector(told, &times.collect::<Vec<LinkTimes>>()));
     }
 }

@@ -141,12 +141,7 @@ fn ns(ms: u32) -> u64 {
 }
 
 fn link_times(config: &Config) -> Vec<detector::LinkTimes> {
-    let times = |link: &ringbeat_config::Link| detector::LinkTimes {
-        link: link.id(),
-        interval_ns: link.interval_ns(),
-        deadline_ns: link.kernel_deadline_ns(),
-    };
-    config.links().iter().map(times).collect()
+    config.links().iter().map(|link| crate::plane::PlaneLink::new(config, link).times()).collect()
 }
 
 fn absent_nodes(config: &Config) -> [u64; LINKS_MAX] {

@@ -56,15 +56,16 @@ impl KernelPort {
         }
     }
 
-    /// Changes a link's probe interval and its deadline (as `Link::kernel_deadline_ns`).
-    pub(super) fn set_timing(&mut self, link: u8, interval_ns: u64, deadline_ns: u64) {
-        let Some(own) = self.links.iter_mut().find(|own| own.id == link) else { return };
-        if (own.interval_ns, own.deadline_ns) == (interval_ns, deadline_ns) {
+    /// Changes a link's probe interval, its deadline (as `Link::kernel_deadline_ns`) and its margin.
+    pub(super) fn set_timing(&mut self, times: &LinkTimes) {
+        let Some(own) = self.links.iter_mut().find(|own| own.id == times.link) else { return };
+        if own.times() == *times {
             return;
         }
-        (own.interval_ns, own.deadline_ns) = (interval_ns, deadline_ns);
+        let LinkTimes { interval_ns, deadline_ns, margin_ns, .. } = *times;
+        *own = PlaneLink { interval_ns, deadline_ns, margin_ns, ..*own };
         self.plane.reconfigure(&self.links, self.identity.config_version);
-        self.set.set_timing(link, interval_ns, deadline_ns);
+        self.set.set_timing(times);
     }
 
     /// Changes the links and the set of peers. Only the cells of added and removed ones are touched. After an error the
@@ -243,7 +244,7 @@ impl Kernel for KernelPort {
     }
 
     fn set_timing(&mut self, times: &LinkTimes) {
-        Self::set_timing(self, times.link, times.interval_ns, times.deadline_ns);
+        Self::set_timing(self, times);
     }
 
     fn set_gates(&mut self, gates: &[Option<u8>]) -> bool {

@@ -97,7 +97,7 @@ impl Links {
     ) -> Result<(), String> {
         let plane_link = |link: &ringbeat_config::Link| {
             let kept = kernel.links.iter().find(|old| old.id == link.id());
-            kept.map_or_else(|| link.into(), |old| PlaneLink { port: link.port(), ..*old })
+            kept.map_or_else(|| PlaneLink::new(config, link), |old| PlaneLink { port: link.port(), ..*old })
         };
         let links = config.links().iter().map(plane_link).collect();
         let slots = config.nodes().iter().fold(0u64, |set, node| set | 1 << node.slot());

@@ -100,7 +100,8 @@ impl Runtime {
                     let interval_ns = u64::from(it.interval_us) * 1000;
                     (interval_ns, interval_ns * u64::from(it.count))
                 });
-            Ok(PlannedLink { link, interval_ns, deadline_ns })
+            let margin_ns: u64 = self.info.config.margin_rule(interval_ns, deadline_ns).margin_ns();
+            Ok(PlannedLink { link, interval_ns, deadline_ns, margin_ns })
         };
         let links = target.links.iter().map(plan_link).collect::<Result<_, ErrorReply>>()?;
         Ok(PlannedTarget {

@@ -61,7 +61,8 @@ fn pins() -> Pins {
 /// A plane over the pinned maps; it closes what it finds there.
 fn plane() -> KernelPlane {
     let identity = Identity { slot: 0, config_version: 1, keys: FrameKeys::one(77, KEY) };
-    let link = PlaneLink { id: 0, port: 5405, interval_ns: 1_000_000_000, deadline_ns: 4_000_000_000 };
+    let link =
+        PlaneLink { id: 0, port: 5405, interval_ns: 1_000_000_000, deadline_ns: 4_000_000_000, margin_ns: 0 };
     let object = ringbeat_ebpf_object::KERNEL.expect("kernel programs in this build");
     KernelPlane::start(object, identity, &[link], Some(&pins()))
         .unwrap_or_else(|error| panic!("{}", chain(&error)))

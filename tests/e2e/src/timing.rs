@@ -1,4 +1,4 @@
-//! Links that the nodes divide between them, and promises that `clock_drift_percent` shortens.
+//! Links that the nodes divide between them, the detector's margin, and promises that `clock_drift_percent` shortens.
 
 use std::{thread, time::Duration};
 
@@ -16,6 +16,7 @@ use crate::{
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "timing/divided_links", needs: ALL, timeout: TIMEOUT, run: divided_links },
+    Test { name: "timing/spare_wait", needs: ALL, timeout: TIMEOUT, run: spare_wait },
     Test { name: "timing/drift_bound", needs: ALL, timeout: TIMEOUT, run: drift_bound },
 ];
 
@@ -66,6 +67,36 @@ fn divided_links(ctx: &mut Ctx) -> Result<()> {
     let mut ears = Ears::on(&lab, &["n1"])?;
     lab.crash("n2")?;
     ears.hear(&["peer_down n2"])?;
+    lab.down()
+}
+
+/// An outage ends after the lease, and before the peers' promises.
+fn spare_wait(ctx: &mut Ctx) -> Result<()> {
+    let mut spec: LabSpec = ctx.spec();
+    let timing = [("interval_us", "20000"), ("count", "100")];
+    spec.link_extra.extend(timing.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let lab: Lab = cluster(ctx, spec)?;
+    all_quorate(&lab)?;
+    let (n1, mut ears) = (lab.node("n1")?, Ears::on(&lab, &["n2", "n3"])?);
+    wait("n1 has its lease", || Ok(status(&n1)?.lease.valid))?;
+    let lapses: u64 = status(&n1)?.lease.lapses;
+    lab.cut(&Cut::node("n1"))?;
+    thread::sleep(Duration::from_millis(2100));
+    lab.heal(None)?;
+    wait("the lease has lapsed, and is valid again", || {
+        let lease = status(&n1)?.lease;
+        Ok(lease.valid && lease.lapses > lapses)
+    })?;
+    thread::sleep(Duration::from_millis(500));
+    ears.told_only(&[], &[])?;
+
+    ctx.step("a crash is detected when the promises end");
+    lab.crash("n1")?;
+    for event in ears.hear(&["peer_down n1"])? {
+        let silent_ms: u64 =
+            (event.stamp_ns - event.evidence.heard_ns - event.evidence.credit_ns) / 1_000_000;
+        ensure!((2500..2600).contains(&silent_ms), "detected after {silent_ms} ms: {event:?}");
+    }
     lab.down()
 }
 

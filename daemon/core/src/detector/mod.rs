@@ -97,6 +97,15 @@ pub struct LinkTimes {
     pub interval_ns: u64,
     /// Silence for this long is late.
     pub deadline_ns: u64,
+    /// The kernel's timer waits this much longer; see [`ringbeat_common::margin`].
+    pub margin_ns: u64,
+}
+
+impl LinkTimes {
+    /// The silence after which the kernel's timer reports a peer.
+    pub const fn watched_ns(&self) -> u64 {
+        self.deadline_ns + self.margin_ns
+    }
 }
 
 /// How flaps are damped.

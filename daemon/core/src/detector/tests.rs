@@ -21,7 +21,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let link = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS };
+        let link = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS, margin_ns: 0 };
         let config = Config {
             own: 0,
             peers: vec![0, 1, 2, 200],
@@ -368,7 +368,7 @@ fn a_reload_keeps_the_state_and_timers_of_what_stays() {
     let mut bench = Bench::up();
     bench.late(1, 1, 200 * MS);
     bench.late(1, 2, 200 * MS);
-    let link = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS };
+    let link = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS, margin_ns: 0 };
     let (daemon_stall_ns, damping) = (1000 * MS, Damping::default());
     let mut config = Config {
         own: 0,
@@ -394,7 +394,7 @@ fn a_reload_keeps_the_state_and_timers_of_what_stays() {
 #[test]
 fn a_peer_whose_only_link_is_down_here_is_not_accused() {
     let mut bench = Bench::new();
-    let link = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS };
+    let link = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS, margin_ns: 0 };
     let (links, absent) = (vec![link(0), link(1)], [0, 0b100, 0, 0, 0, 0, 0, 0]);
     let config = Config {
         own: 0,

@@ -133,13 +133,13 @@ pub(super) fn run(cluster: &Cluster<'_>, options: &BenchOptions) -> Result<Exit,
     if measured.is_empty() {
         return Err(plan.nothing_tested());
     }
-    let drift_percent: Option<u8> = crate::node_config::load(cluster.config)
-        .ok()
-        .and_then(|config| config.cluster().clock_drift_percent());
+    let config = crate::node_config::load(cluster.config).ok();
+    let drift_percent: Option<u8> = config.as_ref().and_then(|config| config.cluster().clock_drift_percent());
+    let has_drift_wait: bool = config.is_some_and(|config| config.has_drift_wait());
     let configured_ms: f64 =
         plan.links.iter().map(|link| link.deadline_us).max().unwrap_or(0) as f64 / 1000.0;
     measured[0].skipped = plan.skipped;
-    let mut report = SimulatedReport::new(measured, configured_ms, drift_percent);
+    let mut report = SimulatedReport::new(measured, configured_ms, drift_percent, has_drift_wait);
     (report.summary.hosts, report.summary.interrupted) =
         (hosts.end(cluster), is_interrupted.load(Ordering::Relaxed));
     options.report.publish(cluster.output, &report, &report.document(earlier))?;

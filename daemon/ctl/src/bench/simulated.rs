@@ -44,12 +44,13 @@ impl SimulatedReport {
         mut measured: Vec<DetectionReport>,
         configured_timeout_ms: f64,
         drift_percent: Option<u8>,
+        has_drift_wait: bool,
     ) -> Self {
         let series: Vec<Series> = measured.iter().map(series).collect();
-        let mut conclusion = Conclusion::of(&series[0]);
+        let mut conclusion = Conclusion::of(&series[0], has_drift_wait);
         // The successor waits for the lease of the last heartbeat, which is half an interval before the failure on average.
         let drift: f64 = f64::from(drift_percent.unwrap_or(DRIFT_PERCENT));
-        let lease_wait_ms: f64 = conclusion.tolerated_silence_ms * (100.0 + drift) / (100.0 - drift);
+        let lease_wait_ms: f64 = conclusion.timeout_ms * (100.0 + drift) / (100.0 - drift);
         let outage_ms: f64 =
             conclusion.detection_ms.p50.max(lease_wait_ms - series[0].interval_ms.unwrap_or(0.0) / 2.0);
         conclusion.expected_outage_ms = Some((outage_ms * 10.0).round() / 10.0);
@@ -69,7 +70,7 @@ impl SimulatedReport {
              and its real timer found the peer silent. No node failed, and nothing moved.",
             first.node
         );
-        if summary.conclusion.tolerated_silence_ms != *configured_timeout_ms {
+        if summary.conclusion.timeout_ms != *configured_timeout_ms {
             method += &format!(" The cluster itself runs with a timeout of {configured_timeout_ms} ms.");
         }
         let Latency { p50, p99, max, .. } = first.total.event_ms;
@@ -182,7 +183,7 @@ mod tests {
     #[test]
     fn golden() {
         let mut report =
-            SimulatedReport::new(vec![measured("n2", 20, 6), measured("n2", 200, 4)], 500.0, None);
+            SimulatedReport::new(vec![measured("n2", 20, 6), measured("n2", 200, 4)], 500.0, None, false);
         report.summary.hosts = hosts();
         assert_goldens("bench", &report.document(Vec::new()));
     }
@@ -193,7 +194,7 @@ mod tests {
         let mut first = measured(name, 20, 1);
         first.skipped.push(Skipped { peer: name.to_owned(), link: None, reason: name.to_owned() });
         let earlier = Series { label: name.to_owned(), detection_ms: vec![0.0], ..Series::default() };
-        let document = SimulatedReport::new(vec![first], 20.0, None).document(vec![earlier]);
+        let document = SimulatedReport::new(vec![first], 20.0, None, false).document(vec![earlier]);
         let (page, markdown, csv) = (document.html(), document.markdown(), document.csv());
         assert!(["<script", "\x1b", "NaN", "inf\"", "inf "].iter().all(|bad| !page.contains(bad)), "{page}");
         assert_eq!(page.matches("<svg").count(), 3);
@@ -204,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_saved_result_can_be_compared_also_from_an_older_release() {
-        let report = SimulatedReport::new(vec![measured("n2", 20, 6)], 20.0, None);
+        let report = SimulatedReport::new(vec![measured("n2", 20, 6)], 20.0, None, false);
         for saved in [serde_json::to_string(&report), serde_json::to_string(&report.first)] {
             let read = Series::parse(&saved.unwrap(), "this run").unwrap();
             assert_eq!(read, report.summary.series);

@@ -2,6 +2,7 @@
 
 use ringbeat_common::lease::Ballot;
 use ringbeat_common::limits::NODES_MAX;
+use ringbeat_common::margin::MarginRule;
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::electorate::{Electorate, Record, Tenure};
 use ringbeat_core::quorum::{Rule, TieBreaker, Voters};
@@ -322,7 +323,9 @@ impl Plan {
 
     pub(crate) fn link_times(&self, is_next: bool) -> Vec<LinkTimes> {
         let (interval_ns, deadline_ns) = (self.interval_of(is_next), self.deadline_ns(is_next));
-        (0..self.links).map(|link| LinkTimes { link, interval_ns, deadline_ns }).collect()
+        let has_drift_wait: bool = !self.has_ungated_clients;
+        let margin_ns: u64 = MarginRule { interval_ns, timeout_ns: deadline_ns, has_drift_wait }.margin_ns();
+        (0..self.links).map(|link| LinkTimes { link, interval_ns, deadline_ns, margin_ns }).collect()
     }
 
     /// The voters of the first configuration, or of the next one.

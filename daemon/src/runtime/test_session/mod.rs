@@ -46,6 +46,8 @@ pub(super) struct PlannedLink {
     pub(super) interval_ns: u64,
     /// Interval × count.
     pub(super) deadline_ns: u64,
+    /// The timer waits this much longer, as it would on a real link.
+    pub(super) margin_ns: u64,
 }
 
 /// A session that was started. Dropping it ends it.
@@ -91,7 +93,7 @@ impl TestSession {
             let (first, mut reports) = (streams.len(), Vec::new());
             for link in target.links {
                 fill_cell(&table, streams.len(), target.slot, &link);
-                let PlannedLink { link, interval_ns, deadline_ns } = link;
+                let PlannedLink { link, interval_ns, deadline_ns, .. } = link;
                 let mut template = Frame::new(Kind::TestProbe);
                 template.set_sender(identity.slot);
                 template.set_target(target.slot);
@@ -217,10 +219,7 @@ fn fill_cell(table: &TestTable, index: usize, slot: u8, planned: &PlannedLink) {
     (0..ROW_WORDS).for_each(|at| row.store(at, 0));
     row.store(word::EDGE, cell(real.id, slot) as u64);
     row.store(word::INTERVAL_NS, planned.interval_ns);
-    row.store(
-        word::DEADLINE_NS,
-        planned.deadline_ns + ringbeat_common::pacing::BeatAlignment::margin_ns(planned.interval_ns),
-    );
+    row.store(word::DEADLINE_NS, planned.deadline_ns + planned.margin_ns);
     if planned.interval_ns == real.interval_ns {
         table.at(edge_row(cell(real.id, slot))).store(edge::FOLLOWER, index as u64 + 1);
     }

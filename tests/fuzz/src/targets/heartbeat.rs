@@ -26,7 +26,7 @@ const fn incarnation(slot: u8) -> u64 {
 }
 
 fn table(slot: u8) -> Table {
-    let link = |id: u8| PlaneLink { id, port: 5405, interval_ns: MS, deadline_ns: 5 * MS };
+    let link = |id: u8| PlaneLink { id, port: 5405, interval_ns: MS, deadline_ns: 5 * MS, margin_ns: 0 };
     let identity = Identity { slot, config_version: 1, keys: FrameKeys::one(CLUSTER, KEY) };
     let mut table = Table::new(identity, &[link(0), link(1)]);
     table.node.incarnation = incarnation(slot);

@@ -239,6 +239,7 @@ pub(super) fn plane(object: &[u8]) -> Result<KernelPlane> {
             port: PORT + u16::from(id),
             interval_ns: 1_000_000,
             deadline_ns: 4_000_000_000,
+            margin_ns: 0,
         })
         .collect();
     let mut plane: KernelPlane = KernelPlane::start(object, identity, &links[..1], None)?;

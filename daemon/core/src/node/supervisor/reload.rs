@@ -29,11 +29,8 @@ impl PreviousConfig {
     fn interim(&self, new: &LinkTimes) -> LinkTimes {
         let slowest = self.links.iter().max_by_key(|link| link.deadline_ns);
         let old = self.links.iter().find(|old| old.link == new.link).or(slowest).unwrap_or(new);
-        LinkTimes {
-            link: new.link,
-            interval_ns: old.interval_ns.min(new.interval_ns),
-            deadline_ns: old.deadline_ns.max(new.deadline_ns),
-        }
+        let longer: &LinkTimes = if old.deadline_ns > new.deadline_ns { old } else { new };
+        LinkTimes { link: new.link, interval_ns: old.interval_ns.min(new.interval_ns), ..*longer }
     }
 }
 

@@ -35,6 +35,9 @@ pub(super) struct CrashPlan {
     /// Of the slowest link.
     pub(super) timeout_ms: f64,
     pub(super) interval_ms: f64,
+    /// For the tolerated silence; false if ringbeat.toml cannot be read.
+    #[serde(skip)]
+    pub(super) has_drift_wait: bool,
     /// The resource whose takeover is measured, its address if it has one, and the node that is to take it.
     pub(super) resource: String,
     pub(super) address: Option<IpAddr>,
@@ -141,6 +144,8 @@ impl CrashPlan {
             silence_ms,
             timeout_ms: timeout_us as f64 / 1000.0,
             interval_ms: interval_us as f64 / 1000.0,
+            has_drift_wait: crate::node_config::load(cluster.config)
+                .is_ok_and(|config| config.has_drift_wait()),
             resource: resource.clone(),
             address: address_of(desired, resource),
             successor: successor.clone(),

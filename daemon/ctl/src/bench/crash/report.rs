@@ -74,7 +74,7 @@ impl CrashReport {
             .filter(|(_, all)| !all.is_empty());
         let stages: std::collections::BTreeMap<&str, Latency> =
             measured.map(|(key, all)| (key, Latency::of_ms(all))).collect();
-        let mut conclusion: Conclusion = Conclusion::of(&series);
+        let mut conclusion: Conclusion = Conclusion::of(&series, plan.has_drift_wait);
         if probe.is_none() {
             conclusion.expected_outage_ms = stages.get("announcement_ms").map(|latency| latency.p50);
         }

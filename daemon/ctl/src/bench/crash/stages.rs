@@ -87,6 +87,7 @@ pub(super) mod tests {
             silence_ms: 340,
             timeout_ms: 20.0,
             interval_ms: 5.0,
+            has_drift_wait: true,
             resource: "vip".to_owned(),
             address: "192.0.2.100".parse().ok(),
             successor: "n2".to_owned(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ringbeat_admin::measure::{HostFacts, MeasureRequest};
 use ringbeat_admin::outlook::short_list;
+use ringbeat_common::margin::MarginRule;
 use serde::Serialize;
 
 use super::super::latency::Latency;
@@ -30,8 +31,9 @@ pub(in crate::bench) struct Summary {
 
 #[derive(Debug, Serialize)]
 pub(in crate::bench) struct Conclusion {
-    /// The timeout.
+    /// The longest outage that never loses a node.
     pub(in crate::bench) tolerated_silence_ms: f64,
+    pub(in crate::bench) timeout_ms: f64,
     pub(in crate::bench) detection_ms: Latency,
     /// The slowest detection less the timeout. It is negative if all came earlier.
     pub(in crate::bench) excess_ms: f64,
@@ -44,12 +46,17 @@ pub(in crate::bench) struct Conclusion {
 }
 
 impl Conclusion {
-    pub(in crate::bench) fn of(series: &Series) -> Self {
+    /// `has_drift_wait` is that of the cluster's [`MarginRule`].
+    pub(in crate::bench) fn of(series: &Series, has_drift_wait: bool) -> Self {
         let (timeout_ms, detection_ms) =
             (series.timeout_ms.unwrap_or(0.0), Latency::of_ms(series.detection_ms.iter().copied()));
         let outage_measured: bool = !series.outage_ms.is_empty();
+        let ns = |ms: f64| (ms * 1e6).round() as u64;
+        let interval_ns: u64 = ns(series.interval_ms.unwrap_or(0.0));
+        let rule = MarginRule { interval_ns, timeout_ns: ns(timeout_ms), has_drift_wait };
         Self {
-            tolerated_silence_ms: timeout_ms,
+            tolerated_silence_ms: rule.tolerance_ns() as f64 / 1e6,
+            timeout_ms,
             detection_ms,
             excess_ms: ((detection_ms.max - timeout_ms) * 1000.0).round() / 1000.0,
             expected_outage_ms: outage_measured.then(|| Latency::of_ms(series.outage_ms.iter().copied()).p50),
@@ -133,6 +140,7 @@ impl Summary {
     fn headlines(&self) -> Vec<Headline> {
         let Conclusion {
             tolerated_silence_ms,
+            timeout_ms,
             detection_ms,
             excess_ms,
             expected_outage_ms,
@@ -166,7 +174,7 @@ impl Summary {
         headlines.push(Headline {
             label: "Tolerated silence",
             value: format!("{tolerated_silence_ms} ms"),
-            remark: format!("the timeout{interval}"),
+            remark: format!("with a timeout of {timeout_ms} ms{interval}"),
         });
         let (value, remark): (String, String) = if series.detection_ms.is_empty() {
             ("-".to_owned(), "not measured".to_owned())

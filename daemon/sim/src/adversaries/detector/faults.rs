@@ -1,5 +1,6 @@
 //! What goes wrong, and when: a scenario is drawn from a seed, and everything in it heals before its end.
 
+use ringbeat_common::margin::MarginRule;
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::mutation::Mutation;
 
@@ -63,7 +64,9 @@ impl Scenario {
         let nodes = [2, 2, 3, 3, 3, 3, 3, 4, 5, 6][random.index(10)];
         let links = 1 + random.index(if nodes > 3 { 2 } else { 3 });
         let interval_ns = [5, 10, 10, 20][random.index(4)] * MS;
-        let times = |link| LinkTimes { link, interval_ns, deadline_ns: 4 * interval_ns };
+        let rule = MarginRule { interval_ns, timeout_ns: 4 * interval_ns, has_drift_wait: seed % 2 == 1 };
+        let times =
+            |link| LinkTimes { link, interval_ns, deadline_ns: rule.timeout_ns, margin_ns: rule.margin_ns() };
         let plan = Plan { nodes, links: (0..links as u8).map(times).collect(), mutation, broken };
         let least = random.within(20_000, MS);
         let mut scenario = Self {

@@ -93,6 +93,11 @@ impl World {
         self.scenario.plan.links[0].deadline_ns
     }
 
+    /// The silence after which a peer is reported.
+    fn watched(&self) -> u64 {
+        self.scenario.plan.links[0].watched_ns()
+    }
+
     /// What is closer together is one moment, to a kernel that doubts itself.
     fn moment(&self) -> u64 {
         self.scenario.plan.links[0].interval_ns * 3 / 2
@@ -129,7 +134,7 @@ impl World {
                 && links.into_iter().all(|link| self.is_untouched(machine, other, link, since))
         };
         let others = (0..self.scenario.plan.nodes).filter(|other| ![machine, peer].contains(other));
-        let bearable = (1 + SILENCE_DEADLINES) * self.deadline() - 2 * self.moment();
+        let bearable = (1 + SILENCE_DEADLINES) * self.watched() - 2 * self.moment();
         until < since || (for_ns < bearable && others.into_iter().any(is_well))
     }
 
@@ -335,7 +340,7 @@ impl World {
         }
         // Frames may overtake one another, and the kernel takes those in order only.
         let slack = self.scenario.delay.1 + MS / 2;
-        let reaches = stamp.saturating_sub(self.deadline()) + slack;
+        let reaches = stamp.saturating_sub(self.watched()) + slack;
         for link in links {
             let proven = self.judge.proven.get(&(machine, link, slot)).copied();
             if proven.is_some_and(|proven| proven > reaches && proven < stamp) {
@@ -403,12 +408,12 @@ impl World {
     fn silence_bound(&self, by: usize) -> u64 {
         let interval_ns = self.scenario.plan.links[0].interval_ns;
         let credit_ns = self.machines[by].kernel.as_ref().map_or(0, |kernel| kernel.credit.ns);
-        self.deadline() + interval_ns + 10 * MS + credit_ns + self.scenario.delay.1 + self.slack()
+        self.watched() + interval_ns + 10 * MS + credit_ns + self.scenario.delay.1 + self.slack()
     }
 
     /// A node that hears nobody tells it later by so much.
     fn doubt(&self) -> u64 {
-        SILENCE_DEADLINES * self.deadline()
+        SILENCE_DEADLINES * self.watched()
     }
 
     pub(crate) fn promise_silence(&mut self, of: usize) {
