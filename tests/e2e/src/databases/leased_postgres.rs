@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 
 use super::{
     Cluster, NODES, first,
-    postgres::{CREATE_TABLE, DIALECT, PGSQL, page, replicating},
+    postgres::{CREATE_TABLE, DIALECT, PGSQL, page, pgsql_configuration, replicating},
     writer::{Route, Writer},
 };
 use crate::{
@@ -40,10 +40,7 @@ pub(super) fn without_protection(ctx: &mut Ctx) -> Result<()> {
 fn run_series(ctx: &Ctx, heading: &str, has_direct_clients: bool) -> Result<()> {
     let cluster = Cluster::new(ctx, &PGSQL, page()?)?;
     cluster.follow("Prepare the database", NODES)?;
-    let toml = |heading: &str| cluster.page.blocks(heading, "toml");
-    let resource: String =
-        toml("With pgsql")?.replacen("operations = ", &(toml(heading)? + "operations = "), 1);
-    cluster.apply(&(toml("Configure the cluster")? + &resource))?;
+    cluster.apply(&pgsql_configuration(Some(heading))?)?;
     cluster.shell(replicating(&cluster, false)?[0], false, CREATE_TABLE)?;
 
     let runs: usize =

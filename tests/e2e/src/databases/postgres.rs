@@ -48,6 +48,17 @@ pub(super) fn page() -> Result<Page> {
     Ok(Page::read("postgresql.md")?.replace("/usr/lib/postgresql/15", &newest.to_string_lossy()))
 }
 
+/// The page's configuration for pgsql, with the `meta` line of this section.
+pub(super) fn pgsql_configuration(protection: Option<&str>) -> Result<String> {
+    let page: Page = page()?;
+    let toml = |heading: &str| page.blocks(heading, "toml");
+    let section: String = protection.map(toml).transpose()?.unwrap_or_default();
+    let meta: &str = section.lines().find(|line| line.starts_with("meta = ")).unwrap_or_default();
+    let resource: String =
+        toml("With pgsql")?.replacen("operations = ", &format!("{meta}\noperations = "), 1);
+    Ok(toml("Configure the cluster")? + &resource)
+}
+
 /// A running database with a writing client.
 struct Postgres {
     writer: Writer,
