@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use ringbeat_agents::Tree;
+use ringbeat_agents::{SliceGate, Tree};
 use ringbeat_config::{Config, KeyFiles, Service};
 use ringbeat_core::node::floating::inherited;
 use ringbeat_core::node::state_files::RuntimeFile;
@@ -398,6 +398,7 @@ fn homes(config: &Config, plane: &mut Plane, others: Option<&Others>, support: &
         return Homes {
             cgroups: None,
             gate: Err("a witness runs no services".to_owned()),
+            slice_gate: None,
             interface_gates: None,
         };
     }
@@ -416,7 +417,9 @@ fn homes(config: &Config, plane: &mut Plane, others: Option<&Others>, support: &
         tracing::info!(why, "this node cannot run lease-protected services");
     }
     support.note(Feature::ServiceGate, gate.clone());
-    Homes { cgroups: tree.ok(), gate, interface_gates: others.map(Others::starter) }
+    let slice_program = plane.gates().and_then(|gates| gates.slice_program().ok());
+    let slice_gate = slice_program.map(|program| Arc::new(program) as Arc<dyn SliceGate>);
+    Homes { cgroups: tree.ok(), gate, slice_gate, interface_gates: others.map(Others::starter) }
 }
 
 /// The thread that holds addresses, if there can be any.

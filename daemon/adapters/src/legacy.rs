@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ringbeat_admin::draft::Draft;
-use ringbeat_admin::inspection::{NEEDS_LEASED_PRIMARIES, NEEDS_RELEASE_0_3};
+use ringbeat_admin::inspection::{NEEDS_LEASED_AGENTS, NEEDS_RELEASE_0_3};
 use ringbeat_admin::measure::MEASURE_PREFIX;
 use ringbeat_control::NEEDS_OPTIONAL_INTERFACE;
 use ringbeat_core::failover::inspection::{MemberQuery, MemberRequest, ResourceReload};
@@ -69,7 +69,7 @@ pub fn decode(request: MemberRequest) -> MemberRequest {
 
 /// A configuration to validate, without the lines that make older releases refuse it.
 pub fn without_markers(text: &str) -> &str {
-    let text = text.strip_prefix(NEEDS_LEASED_PRIMARIES).unwrap_or(text);
+    let text = text.strip_prefix(NEEDS_LEASED_AGENTS).unwrap_or(text);
     let text = text.strip_prefix(NEEDS_RELEASE_0_3).unwrap_or(text);
     text.strip_prefix(NEEDS_OPTIONAL_INTERFACE).unwrap_or(text)
 }

@@ -16,8 +16,8 @@ use crate::resource_index::{ResourceIndex, predecessors};
 /// The first line of a text for `inspect` that release 0.2 would accept and then be unable to run. It refuses this unknown key.
 pub const NEEDS_RELEASE_0_3: &str = "needs_release_0_3 = true\n";
 
-/// The same for a primary that the lease protects, with which release 0.4 would run no resource at all.
-pub const NEEDS_LEASED_PRIMARIES: &str = "needs_leased_primaries = true\n";
+/// The same for an OCF resource or a systemd unit that the lease protects, with which release 0.4 would run no resource at all.
+pub const NEEDS_LEASED_AGENTS: &str = "needs_leased_agents = true\n";
 
 /// The hint of a finding about a program that does not exist. All releases send this text.
 pub const MISSING_FILE: &str = "install it, or ban the resource from this node";
@@ -71,7 +71,7 @@ pub fn request(
     let wanted = Desired { migration: after.migration.clone(), ..wanted };
     Ok(Some(format!(
         "{}{}{}",
-        if adds_leased_primary(before, after) { NEEDS_LEASED_PRIMARIES } else { "" },
+        if adds_leased_agent(before, after) { NEEDS_LEASED_AGENTS } else { "" },
         if is_newer { NEEDS_RELEASE_0_3 } else { "" },
         text_of(&wanted, &after.cluster)?
     )))
@@ -100,7 +100,7 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
     let resources = after.resources.iter().map(|resource| {
         let mut whole = after.whole(resource).into_owned();
         // It decides whether a node needs a gate for it, and may come from a group or the defaults.
-        if whole.kind != Some(Kind::Ocf) {
+        if !whole.kind.is_some_and(Kind::has_lease_on_request) {
             whole.meta.fence = whole.meta.fence.or(crate::edits::effective(after, &resource.name).fence);
         }
         whole
@@ -108,8 +108,8 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
     let resources = resources.filter(|resource| {
         same_resource(&resource.name).is_none_or(|known| {
             let known = before.whole(known);
-            (&known.kind, &known.agent, &known.parameters, known.has_leased_primary())
-                != (&resource.kind, &resource.agent, &resource.parameters, resource.has_leased_primary())
+            (&known.kind, &known.agent, &known.parameters, known.is_leased_agent())
+                != (&resource.kind, &resource.agent, &resource.parameters, resource.is_leased_agent())
         })
     });
     let devices = after.fence_devices.iter().filter(|device| !before.fence_devices.contains(device));
@@ -146,13 +146,13 @@ pub fn needs_upgraded_nodes(before: &Desired, after: &Desired) -> bool {
         || before.agent_environment.is_empty() && !after.agent_environment.is_empty()
         || !uses(before) && uses(after)
         || !needs_release_0_3(before) && needs_release_0_3(after)
-        || adds_leased_primary(before, after)
+        || adds_leased_agent(before, after)
 }
 
 /// An absent node may also still run that resource without a gate.
-fn adds_leased_primary(before: &Desired, after: &Desired) -> bool {
-    let known: BTreeSet<&str> = before.leased_primaries().collect();
-    after.leased_primaries().any(|name| !known.contains(name))
+fn adds_leased_agent(before: &Desired, after: &Desired) -> bool {
+    let known: BTreeSet<&str> = before.leased_agents().collect();
+    after.leased_agents().any(|name| !known.contains(name))
 }
 
 fn needs_release_0_3(desired: &Desired) -> bool {

@@ -7,8 +7,8 @@ use crate::inspection::Remark;
 
 /// The most resources that one warning names.
 const NAMES_MAX: usize = 3;
-/// The shortest takeover delay of a lease-protected primary that is not warned of, in ms.
-const PRIMARY_DELAY_MS: u64 = 500;
+/// The shortest takeover delay of a lease-protected primary or unit that is not warned of, in ms.
+const LEASED_DELAY_MS: u64 = 500;
 
 /// Names the resources that start elsewhere only after fencing, even with a majority. `None` if there are none.
 pub(crate) fn needing_fencing(desired: &Desired) -> Option<String> {
@@ -41,15 +41,15 @@ fn missing_fencing(desired: &Desired) -> Option<Remark> {
     })
 }
 
-/// Nothing else delays the takeover of a primary under the lease, and a needless one may cost a rebuild.
+/// Nothing else delays the takeover of a primary or a unit under the lease, and a needless one may cost a rebuild.
 fn short_takeover_delay(desired: &Desired, name: &str) -> Option<Remark> {
     let delay_ms: u64 = effective(desired, name).takeover_delay_ms.unwrap_or(desired.cluster.grace_period_ms);
-    (delay_ms < PRIMARY_DELAY_MS).then(|| Remark {
+    (delay_ms < LEASED_DELAY_MS).then(|| Remark {
         is_error: false,
         of: Some(name.to_owned()),
-        what: format!("its primary is replaced after a stall or an outage of only {delay_ms} ms"),
+        what: format!("it fails over after a stall or an outage of only {delay_ms} ms"),
         hint: format!(
-            "set takeover_delay_ms to {PRIMARY_DELAY_MS} or more, and above the longest stall of a node"
+            "set takeover_delay_ms to {LEASED_DELAY_MS} or more, and above the longest stall of a node"
         ),
         nodes: vec!["all nodes".to_owned()],
     })
@@ -98,7 +98,7 @@ fn outweighed_ping(desired: &Desired, location: &Location) -> Option<Remark> {
 pub fn warnings(desired: &Desired) -> Vec<Remark> {
     let mut warnings = Vec::from_iter(missing_fencing(desired));
     warnings.extend(desired.locations.iter().filter_map(|it| outweighed_ping(desired, it)));
-    warnings.extend(desired.leased_primaries().filter_map(|name| short_takeover_delay(desired, name)));
+    warnings.extend(desired.leased_agents().filter_map(|name| short_takeover_delay(desired, name)));
     for clone in desired.clones.iter().filter(|clone| clone.promotable) {
         let group = desired.groups.iter().find(|group| group.name == clone.of);
         let members = group.map_or(std::slice::from_ref(&clone.of), |group| &group.members);

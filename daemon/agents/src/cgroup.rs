@@ -30,7 +30,8 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 use crate::kill_fallback::kill_each;
-use crate::orphans::{CgroupObserver, Orphans};
+use crate::leased_unit::is_in_slice;
+use crate::orphans::{self, CgroupObserver, Orphans};
 use crate::sys::handle::open_cgroup;
 
 /// A resource's folder ends like this, so that no resource is named like a file of the kernel.
@@ -114,11 +115,18 @@ impl Tree {
         for file in self.id_folder.iter().flat_map(fs::read_dir).flatten().flatten() {
             if let Some(resource) = file.file_name().to_str().and_then(|it| it.strip_suffix(IDS_END))
                 && !populated(&self.resource(resource, true))
+                && !self.has_gated_unit(resource)
                 && let Err(error) = Orphans::new(Some(file.path()), self.observer.clone()).end_now()
             {
                 tracing::warn!(resource, %error, "cannot close the stopped service's connections");
             }
         }
+    }
+
+    /// Whether the resource is a systemd unit that still runs where a daemon has found it behind the gate.
+    pub fn has_gated_unit(&self, name: &str) -> bool {
+        let is_gated_unit = |id: u64| matches!(Former::find(id), Former::Running(path) if is_in_slice(&path));
+        self.id_file(name).and_then(|file| orphans::read(&file)).into_iter().flatten().any(is_gated_unit)
     }
 
     /// Its folder.
@@ -220,6 +228,14 @@ impl Former {
             Err(_) => Self::Running(mount),
         }
     }
+}
+
+/// The path of the cgroup with this id.
+pub(crate) fn path_of(id: u64) -> io::Result<PathBuf> {
+    let mounts: String = fs::read_to_string("/proc/self/mountinfo")?;
+    let mount: PathBuf = mount_point(&mounts).ok_or_else(|| io::Error::other(CgroupError::NotMounted))?;
+    let folder: OwnedFd = open_cgroup(File::open(mount)?.as_fd(), id)?;
+    fs::read_link(format!("/proc/self/fd/{}", folder.as_raw_fd()))
 }
 
 fn mount_point(mounts: &str) -> Option<PathBuf> {

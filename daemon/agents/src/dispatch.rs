@@ -15,6 +15,7 @@ use crate::agent::systemd::UnitDeaths;
 use crate::agent::{self, Call, Refusal};
 use crate::home::{Home, MONITOR_END};
 use crate::leased_agent;
+use crate::leased_unit::LeasedUnit;
 use crate::metadata::Metadata;
 use crate::order::{Action, Agent, Code, Order, Outcome, RESOURCE_NAME_MAX, Report};
 use crate::process::Exit;
@@ -321,8 +322,13 @@ impl Desk {
             lane.ordered_unit.set(None);
             agent::systemd::remove_drop_in(bus, unit, drop_ins).await;
         }
-        let done = agent::systemd::act(bus, unit, order.action, order.timeout, &lane.deaths);
-        let outcome: Outcome = self.finish(order, done, recalled).await;
+        let leased = LeasedUnit::new(unit, &self.settings, &lane.home);
+        let done = async {
+            leased.before_action(order).await?;
+            agent::systemd::act(bus, unit, order.action, order.timeout, &lane.deaths).await
+        };
+        let mut outcome: Outcome = self.finish(order, done, recalled).await;
+        leased.after_action(order, &mut outcome, &self.teller).await;
         let is_running: bool = order.action != Action::Stop && outcome.code == Code::Success;
         // After the start, so that the service does not wait for systemd's reload.
         if is_running && order.is_managed {

@@ -26,6 +26,7 @@ mod foreign;
 mod home;
 mod kill_fallback;
 mod leased_agent;
+mod leased_unit;
 pub mod listeners;
 pub mod metadata;
 mod order;
@@ -57,6 +58,7 @@ pub use self::cgroup::{CgroupError, Former, Tree};
 pub use self::check::{Check, REACH_MAX};
 pub use self::checksum::internet_checksum;
 pub use self::foreign::{ForeignDaemon, describe_fence_agent, describe_ocf_agent};
+pub use self::leased_unit::SliceGate;
 pub use self::order::{
     Action, Agent, Attribute, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role, Scope, TIMEOUT,
 };
@@ -79,6 +81,8 @@ pub struct Settings {
     pub cgroups: Option<Tree>,
     /// Whether the gate stands on [`Tree::leased`]; else why not: what needs it is refused with that.
     pub gate: Result<(), String>,
+    /// The same gate, for the slice of systemd units.
+    pub slice_gate: Option<Arc<dyn SliceGate>>,
     /// The clock of all stamps, in ns.
     pub clock: fn() -> u64,
     /// So many programs of agents run at once, and half as many of monitors that repeat.

@@ -129,7 +129,7 @@ impl Orphans {
 }
 
 /// After a reboot the numbers are those of other cgroups.
-fn read(file: &Path) -> Option<VecDeque<u64>> {
+pub(crate) fn read(file: &Path) -> Option<VecDeque<u64>> {
     let text = fs::read_to_string(file).ok()?;
     let numbers = text.strip_prefix(&fs::read_to_string(BOOT_ID).ok()?)?;
     numbers.split_whitespace().take(LIVES_MAX).map(|it| it.parse().ok()).collect()

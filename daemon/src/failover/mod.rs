@@ -27,8 +27,8 @@ use std::sync::Arc;
 use std::thread;
 
 use arc_swap::ArcSwap;
-use ringbeat_agents::Tree;
 use ringbeat_agents::listeners::ServicePorts;
+use ringbeat_agents::{SliceGate, Tree};
 use ringbeat_config::Config;
 use ringbeat_core::node::controller::InheritedAddress;
 use ringbeat_core::node::restart::RestartState;
@@ -52,6 +52,8 @@ pub struct Homes {
     pub cgroups: Option<Tree>,
     /// Whether the gate stands on those of leased services; else why not.
     pub gate: Result<(), String>,
+    /// The same gate, for systemd units.
+    pub slice_gate: Option<Arc<dyn SliceGate>>,
     /// For the gates on interfaces, which drop the queued packets of services.
     pub interface_gates: Option<GateStarter>,
 }

@@ -48,6 +48,7 @@ impl ActionRunner {
         let settings = || Settings {
             cgroups: homes.cgroups,
             gate: homes.gate,
+            slice_gate: homes.slice_gate,
             clock: boot_ns,
             actions_max,
             bus: None,
@@ -94,7 +95,9 @@ impl ActionRunner {
             let start = starts.remove(&name);
             let is_unfinished = start.as_ref().is_some_and(|start| !start.is_finished);
             let definition = start.map(|start| Arc::new(start.resource));
-            LeftResource { key: Key::of(&name), is_gated: gated.contains(&name), definition, is_unfinished }
+            let is_gated: bool =
+                gated.contains(&name) || cgroups.is_some_and(|tree| tree.has_gated_unit(&name));
+            LeftResource { key: Key::of(&name), is_gated, definition, is_unfinished }
         });
         left.collect()
     }

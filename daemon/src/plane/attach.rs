@@ -16,7 +16,7 @@ use super::filter::TcFilter;
 use super::pins::Pins;
 use crate::sys::bpf::{self, Hook};
 
-/// A loaded XDP or tc program.
+/// A loaded program, mostly for XDP or tc.
 #[derive(Debug)]
 pub struct InterfaceProgram {
     name: &'static str,

@@ -25,6 +25,7 @@ use super::logs::GateLogs;
 use super::macs::MacTable;
 use super::pins::{GATE_CGROUP, MARKED, Pins};
 use super::service_cgroups::ServiceCgroups;
+use super::slice_gate::SliceProgram;
 use super::variant;
 use crate::carrier::LOOPBACK;
 use crate::sys::bpf::Hook;
@@ -303,6 +304,11 @@ impl KernelGates {
         let id: u64 = self.loaded.attach_cgroup_gate(cgroup, self.pins.as_ref())?;
         self.service_cgroups.set_gated(id);
         Ok(())
+    }
+
+    /// The same gate, for the agents' thread to attach to the slice of systemd units.
+    pub fn slice_program(&self) -> Result<SliceProgram, String> {
+        self.loaded.interface_program(GATE_CGROUP, self.pins.as_ref()).map(SliceProgram)
     }
 
     /// See [`super::Plane::gate_log`].

@@ -97,6 +97,25 @@ pub fn attach(program: BorrowedFd<'_>, ifindex: u32, hook: Hook) -> io::Result<O
     unsafe { call(bpf_cmd::BPF_LINK_CREATE, &mut attr).map(|fd| OwnedFd::from_raw_fd(fd)) }
 }
 
+/// Attaches a program to the outgoing or incoming packets of a cgroup, for as long as the returned link is open or pinned.
+pub fn attach_to_cgroup(
+    program: BorrowedFd<'_>,
+    cgroup: BorrowedFd<'_>,
+    is_egress: bool,
+) -> io::Result<OwnedFd> {
+    let attach_type: bpf_attach_type = if is_egress {
+        bpf_attach_type::BPF_CGROUP_INET_EGRESS
+    } else {
+        bpf_attach_type::BPF_CGROUP_INET_INGRESS
+    };
+    let mut attr = zeroed();
+    attr.link_create.__bindgen_anon_1.prog_fd = number(program);
+    attr.link_create.__bindgen_anon_2.target_fd = number(cgroup);
+    attr.link_create.attach_type = attach_type as u32;
+    // SAFETY: no memory is passed, and the command returns a new descriptor.
+    unsafe { call(bpf_cmd::BPF_LINK_CREATE, &mut attr).map(|fd| OwnedFd::from_raw_fd(fd)) }
+}
+
 /// Replaces a link's program atomically. Fails with ENOLINK once its interface is gone.
 pub fn replace(link: BorrowedFd<'_>, program: BorrowedFd<'_>) -> io::Result<()> {
     let mut attr = zeroed();

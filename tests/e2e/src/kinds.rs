@@ -13,6 +13,7 @@ use crate::{
         expect::{all_up, wait},
         floating_ip::answers,
         resources::{Agent, LONG, holder},
+        systemd,
     },
 };
 
@@ -92,7 +93,7 @@ fn init_script(ctx: &mut Ctx) -> Result<()> {
 fn unit(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
     all_up(&lab)?;
-    lab.nodes().try_for_each(|node| start_systemd(&node))?;
+    lab.nodes().try_for_each(|node| systemd::start(&node))?;
     let processes = |node: &Node<'_>| -> Result<String> {
         let list = node.cgroup()?.join("systemd/system.slice/web.service/cgroup.procs");
         Ok(fs::read_to_string(list).unwrap_or_default())
@@ -125,22 +126,6 @@ fn unit(ctx: &mut Ctx) -> Result<()> {
     apply(&n1, "")?;
     runs_only_on(None)?;
     lab.down()
-}
-
-/// The one of the agents' own tests, on the node's system bus and in a control group below the node's. It ends with the node.
-fn start_systemd(node: &Node<'_>) -> Result<()> {
-    let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../daemon/agents/tests/systemd");
-    let (group, bus) = (node.cgroup()?.join("systemd"), node.etc().with_file_name("dbus"));
-    shell(
-        node,
-        &format!(
-            "mkdir {group:?} {bus:?} && ln -s {bus:?} /run/dbus && mkdir -p /run/systemd/system && \
-             echo 0 > {group:?}/cgroup.procs && \
-             setsid -f unshare --fork --pid --mount --uts --ipc --cgroup --net {units:?}/init.sh {bus:?} {units:?} \
-             > /dev/null 2>&1"
-        ),
-    )?;
-    wait("systemd has a bus", || Ok(bus.join("system_bus_socket").exists()))
 }
 
 /// Its node crashes. The client asks nobody meanwhile: only an advertisement can tell it where the address has gone.

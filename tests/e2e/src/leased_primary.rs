@@ -82,7 +82,7 @@ operations = [
 }
 
 /// The id of the process that answers a client on this node's own address.
-fn server(lab: &Lab, node: &str) -> Result<Option<String>> {
+pub(crate) fn server(lab: &Lab, node: &str) -> Result<Option<String>> {
     let address: SocketAddr = format!("{}:{PORT}", lab.node(node)?.service_address()?).parse()?;
     let ask = || {
         let mut stream = TcpStream::connect_timeout(&address, ANSWER_TIMEOUT).ok()?;
@@ -95,12 +95,12 @@ fn server(lab: &Lab, node: &str) -> Result<Option<String>> {
     lab.client().in_network(ask)
 }
 
-fn first_answer(lab: &Lab, node: &str) -> Result<Option<String>> {
+pub(crate) fn first_answer(lab: &Lab, node: &str) -> Result<Option<String>> {
     wait(&format!("{node} answers"), || Ok(server(lab, node)?.is_some()))?;
     server(lab, node)
 }
 
-fn other_than(names: &[&str]) -> Result<&'static str> {
+pub(crate) fn other_than(names: &[&str]) -> Result<&'static str> {
     ["n1", "n2", "n3"].into_iter().find(|name| !names.contains(name)).context("there are three nodes")
 }
 

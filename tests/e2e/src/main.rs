@@ -49,6 +49,7 @@ mod keys;
 mod kinds;
 mod lab;
 mod leased_primary;
+mod leased_unit;
 mod libraries;
 mod lifecycle;
 mod links;
@@ -299,6 +300,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         series::TESTS,
         promotion::TESTS,
         leased_primary::TESTS,
+        leased_unit::TESTS,
         databases::TESTS,
         agent_environment::TESTS,
         libraries::TESTS,

@@ -21,17 +21,12 @@ pub fn safety_findings(config: &Config, desired: Option<&Desired>) -> Vec<Findin
     } else {
         of_single_loss(config, desired).unwrap_or_else(|| of_quorum(config))
     };
-    [takeover]
-        .into_iter()
-        .chain(fencing)
-        .chain(desired.and_then(of_leased_primaries))
-        .chain(suicide)
-        .collect()
+    [takeover].into_iter().chain(fencing).chain(desired.and_then(of_leased_agents)).chain(suicide).collect()
 }
 
 /// The gate stops packets, and no writes to a disk.
-fn of_leased_primaries(desired: &Desired) -> Option<Finding> {
-    let names: String = desired.leased_primaries().collect::<Vec<&str>>().join(", ");
+fn of_leased_agents(desired: &Desired) -> Option<Finding> {
+    let names: String = desired.leased_agents().collect::<Vec<&str>>().join(", ");
     if names.is_empty() {
         return None;
     }

@@ -3,10 +3,10 @@
 //! With `Before=` the daemon's unit, systemd stops the unit only after the daemon has ended. That delays the daemon's own stop job too,
 //! so the drop-in must be gone before each stop.
 
-use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
+use std::{fs, io};
+
+use super::drop_in::DropIn;
 
 pub(super) const DROP_IN_NAME: &str = "50-ringbeat.conf";
 
@@ -28,12 +28,12 @@ impl ShutdownOrder {
         Self { directory: "/run/systemd/system".into(), daemon_unit }
     }
 
-    fn directory_of(&self, unit: &str) -> PathBuf {
-        self.directory.join(format!("{}.d", unit.replace('/', "-")))
+    fn drop_in(&self, unit: &str) -> DropIn {
+        DropIn::new(&self.directory, unit, DROP_IN_NAME)
     }
 
     pub(super) fn is_written(&self, unit: &str) -> bool {
-        self.directory_of(unit).join(DROP_IN_NAME).exists()
+        self.drop_in(unit).exists()
     }
 
     /// Whether the drop-in would close an ordering cycle, which systemd breaks by dropping any job in it.
@@ -44,19 +44,11 @@ impl ShutdownOrder {
     }
 
     pub(super) fn write(&self, unit: &str) -> io::Result<()> {
-        let directory: PathBuf = self.directory_of(unit);
-        let draft: PathBuf = directory.join(format!(".{DROP_IN_NAME}.new"));
-        fs::create_dir_all(&directory)?;
-        fs::write(
-            &draft,
-            format!("# Present while Ringbeat runs this unit.\n[Unit]\nBefore={}\n", self.daemon_unit),
-        )?;
-        fs::set_permissions(&draft, Permissions::from_mode(0o644))?;
-        fs::rename(draft, directory.join(DROP_IN_NAME))
+        self.drop_in(unit).write(&format!("[Unit]\nBefore={}\n", self.daemon_unit))
     }
 
     /// Whether there was a drop-in.
     pub(super) fn remove(&self, unit: &str) -> bool {
-        fs::remove_file(self.directory_of(unit).join(DROP_IN_NAME)).is_ok()
+        self.drop_in(unit).remove()
     }
 }

@@ -24,6 +24,7 @@ const NAME: &str = "org.freedesktop.systemd1";
 const MANAGER: &str = "org.freedesktop.systemd1.Manager";
 const UNIT: &str = "org.freedesktop.systemd1.Unit";
 const SERVICE: &str = "org.freedesktop.systemd1.Service";
+const SLICE: &str = "org.freedesktop.systemd1.Slice";
 const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
 const ROOT: &str = "/org/freedesktop/systemd1";
 /// It is there where systemd is the first process, as for sd_booted(3).
@@ -50,7 +51,7 @@ const ASK_FIRST: Duration = Duration::from_millis(2);
 const ASK_LAST: Duration = Duration::from_millis(100);
 
 /// The longest wait for systemd to read a change of drop-ins. It continues without the daemon.
-const RELOAD_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const RELOAD_WAIT: Duration = Duration::from_secs(10);
 
 /// A monitor waits no longer for the main process, which only lets it run early.
 const MAIN_PID_WAIT: Duration = Duration::from_secs(1);
@@ -96,16 +97,31 @@ pub(crate) async fn act(
     timeout: Duration,
     deaths: &Cell<Option<UnitDeaths>>,
 ) -> Result<(), Refusal> {
+    check_booted(bus)?;
+    let unit: String = full_name(unit);
+    match until_answered(timeout, || attempt(bus, &unit, action, deaths)).await {
+        // What systemd does not know, it does not run.
+        Err((Code::Installed, _)) if action == Action::Stop => Ok(()),
+        done => done,
+    }
+}
+
+pub(crate) fn check_booted(bus: Option<&str>) -> Result<(), Refusal> {
     if bus.is_none() && !Path::new(BOOTED).exists() {
         return Err((Code::Installed, "systemd is not running on this node".to_owned()));
     }
-    let unit: String = full_name(unit);
+    Ok(())
+}
+
+/// Repeats an attempt that ends with [`Code::TimedOut`], for at most `timeout`.
+pub(crate) async fn until_answered<T, F>(timeout: Duration, attempt: impl Fn() -> F) -> Result<T, Refusal>
+where
+    F: Future<Output = Result<T, Refusal>>,
+{
     let (began, mut pause) = (Instant::now(), ASK_FIRST);
     loop {
-        match attempt(bus, &unit, action, deaths).await {
+        match attempt().await {
             Err((Code::TimedOut, _)) if began.elapsed() + pause < timeout => sleep(pause).await,
-            // What systemd does not know, it does not run.
-            Err((Code::Installed, _)) if action == Action::Stop => return Ok(()),
             done => return done,
         }
         pause = (pause * 2).min(ASK_LAST);
@@ -123,7 +139,7 @@ pub(crate) async fn main_pid(bus: Option<&str>, unit: &str) -> Option<i32> {
     i32::try_from(pid).ok().filter(|pid| *pid != 0)
 }
 
-fn full_name(unit: &str) -> String {
+pub(crate) fn full_name(unit: &str) -> String {
     let has_type = unit.rsplit_once('.').is_some_and(|(_, end)| TYPES.contains(&end));
     if has_type { unit.to_owned() } else { format!("{unit}.service") }
 }
@@ -181,8 +197,7 @@ async fn attempt(
     action: Action,
     deaths: &Cell<Option<UnitDeaths>>,
 ) -> Result<(), Refusal> {
-    let unreachable = |error| (Code::TimedOut, format!("cannot connect to systemd over D-Bus: {error}"));
-    let systemd = Systemd::open(bus).await.map_err(unreachable)?;
+    let systemd = Systemd::connect(bus).await?;
     match action {
         Action::Start => systemd.job("StartUnit", unit).await?,
         Action::Stop => systemd.job("StopUnit", unit).await?,
@@ -226,7 +241,7 @@ async fn attempt(
     }
 }
 
-struct Systemd(Connection);
+pub(crate) struct Systemd(Connection);
 
 impl Systemd {
     async fn open(bus: Option<&str>) -> zbus::Result<Self> {
@@ -234,19 +249,39 @@ impl Systemd {
         builder.build().await.map(Self)
     }
 
+    /// Without an answer, the code is [`Code::TimedOut`].
+    pub(crate) async fn connect(bus: Option<&str>) -> Result<Self, Refusal> {
+        let unreachable = |error| (Code::TimedOut, format!("cannot connect to systemd over D-Bus: {error}"));
+        Self::open(bus).await.map_err(unreachable)
+    }
+
+    pub(crate) async fn service_property<T>(&self, unit: &str, name: &str) -> Result<T, Refusal>
+    where
+        T: TryFrom<OwnedValue, Error = zbus::zvariant::Error>,
+    {
+        let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
+        self.get(&path, SERVICE, name).await
+    }
+
+    /// The id of a service's or a slice's cgroup; 0 if it has none. Unlike the path, it is the same in every cgroup namespace.
+    pub(crate) async fn cgroup_id(&self, unit: &str) -> Result<u64, Refusal> {
+        let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
+        self.get(&path, if unit.ends_with(".slice") { SLICE } else { SERVICE }, "ControlGroupId").await
+    }
+
     /// As `systemctl daemon-reload`.
-    async fn reload(&self) -> Result<(), Refusal> {
+    pub(crate) async fn reload(&self) -> Result<(), Refusal> {
         self.ask(ROOT, MANAGER, "Reload", &()).await.map_err(refusal)
     }
 
     /// A unit's property that is a list of names.
-    async fn list(&self, unit: &str, name: &str) -> Result<Vec<String>, Refusal> {
+    pub(crate) async fn list(&self, unit: &str, name: &str) -> Result<Vec<String>, Refusal> {
         let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
         self.get(&path, UNIT, name).await
     }
 
     /// Gives a job, and waits until it is gone.
-    async fn job(&self, method: &str, unit: &str) -> Result<(), Refusal> {
+    pub(crate) async fn job(&self, method: &str, unit: &str) -> Result<(), Refusal> {
         let refuse = |error| {
             // Without a job nothing has started, and a stop may be refused too.
             let has_no_job = method == "StartUnit" && NO_JOB.iter().any(|name| is_called(&error, name));

@@ -180,6 +180,7 @@ fn settings(tree: &Tree, folder: &Path, ocf_root: &str) -> Settings {
         },
         cgroups: Some(tree.clone()),
         gate: Ok(()),
+        slice_gate: None,
         clock: now_ns,
         actions_max: 4,
         bus: Some(format!("unix:path={}", folder.join("bus").display())),

@@ -24,6 +24,8 @@ pub(super) struct Catalogue {
     pub(super) has_fenced: bool,
     /// The resources whose primary the lease protects.
     pub(super) leased_primaries: Vec<Key>,
+    /// Those, and the systemd units that the lease protects.
+    pub(super) leased_agents: Vec<Key>,
     /// All members forget the failures of a resource whose definition has changed.
     pub(super) clears_corrected: bool,
 }
@@ -125,11 +127,13 @@ impl Catalogue {
         let has_fenced = resources.values().any(|entry| entry.fence == Fence::Required);
         let clears_corrected = protocol >= crate::protocol::OPERATIONS;
         let leased_primaries: Vec<Key> = desired.leased_primaries().map(Key::of).collect();
+        let leased_agents: Vec<Key> = desired.leased_agents().map(Key::of).collect();
         Self {
             version,
             resources,
             has_fenced,
             leased_primaries,
+            leased_agents,
             clears_corrected,
             foreign: foreign.0,
             is_pair,
@@ -333,7 +337,7 @@ pub(super) fn digest_of(resource: &Resource, fence: Fence, without: &[String]) -
     if fence != Fence::Lease && resource.kind.map(Kind::fence) == Some(Fence::Lease) {
         digest.add(b"unleased");
     }
-    if resource.has_leased_primary() {
+    if resource.is_leased_agent() {
         digest.add(b"leased");
     }
     Definition::from_hash(digest.0)

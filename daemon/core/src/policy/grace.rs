@@ -76,9 +76,9 @@ impl Board<'_> {
         }
     }
 
-    /// Whether a takeover costs neither a fencing nor a replica.
+    /// Whether a takeover costs neither a fencing nor a replica, and no restart of a unit.
     fn is_cheap(&self, single: UnitId) -> bool {
-        self.units[single].fence == Fence::Lease && !self.has_leased_primary(single)
+        self.units[single].fence == Fence::Lease && !self.is_leased_agent(single)
     }
 
     /// Among hosts with the best score, costly resources are balanced against one another only. Otherwise an address that moves
@@ -127,7 +127,7 @@ impl Board<'_> {
             let unit = &self.units[single];
             let is_lost = !self.is_here(host);
             // Maintenance does not keep a primary that its gate has silenced from being replaced.
-            let is_excused: bool = self.hosts[host].excused && !self.has_leased_primary(single);
+            let is_excused: bool = self.hosts[host].excused && !self.is_leased_agent(single);
             if unit.orphan || is_lost && (is_excused || self.is_taken_over(single, instance)) {
                 continue;
             }

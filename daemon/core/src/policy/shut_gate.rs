@@ -27,7 +27,11 @@ impl Board<'_> {
         }
     }
 
-    pub(super) fn has_leased_primary(&self, single: UnitId) -> bool {
+    pub(super) fn is_leased_agent(&self, single: UnitId) -> bool {
+        self.units[single].resource.is_some_and(|resource| self.resources[resource].is_leased_agent())
+    }
+
+    fn has_leased_primary(&self, single: UnitId) -> bool {
         self.units[single].resource.is_some_and(|resource| self.resources[resource].has_leased_primary())
     }
 

@@ -9,6 +9,7 @@ mod gateways;
 mod grace;
 mod holds;
 mod layouts;
+mod leased_units;
 mod migrations;
 mod mutants;
 mod operations;

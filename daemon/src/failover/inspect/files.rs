@@ -70,7 +70,9 @@ pub(super) fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Opt
     let is_leased = wanted.fence_of(resource, resource.meta.fence, false) == Fence::Lease;
     let (feature, what) = match resource.kind? {
         Kind::Address => (Feature::AddressGate, "hold a floating IP"),
-        Kind::Service | Kind::Ocf if is_leased => (Feature::ServiceGate, "run a lease-protected service"),
+        Kind::Service | Kind::Ocf | Kind::Systemd if is_leased => {
+            (Feature::ServiceGate, "run a lease-protected service")
+        }
         _ => return None,
     };
     let why = host.support.has(feature).err()?;

@@ -94,8 +94,8 @@ pub(super) fn obstacles(
     let networks = LazyCell::new(|| connected_networks(desired, host));
     let found = desired.resources.iter().filter_map(|resource| {
         let mut whole = desired.whole(resource).into_owned();
-        // An OCF resource does not inherit the lease.
-        if whole.kind != Some(Kind::Ocf) {
+        // An OCF resource or a systemd unit does not inherit the lease.
+        if !whole.kind.is_some_and(Kind::has_lease_on_request) {
             whole.meta.fence = index.meta(&whole.name).fence;
         }
         let may_provide = |name: &String| {

@@ -20,4 +20,5 @@ pub(crate) mod resources;
 pub(crate) mod sample_service;
 pub(crate) mod sheet;
 pub(crate) mod store;
+pub(crate) mod systemd;
 pub(crate) mod wire;

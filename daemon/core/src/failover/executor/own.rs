@@ -183,7 +183,7 @@ impl Own {
     ) -> Vec<Update> {
         let mut news = self.renew(catalogue, outputs);
         news.extend(self.adopt(catalogue));
-        news.extend(self.note_ungated_primaries(catalogue));
+        news.extend(self.note_ungated_agents(catalogue));
         news
     }
 
@@ -578,16 +578,23 @@ impl Own {
         let is_late = || {
             let fence = catalogue.and_then(|catalogue| catalogue.fence(&key.resource));
             let leasable = self.definitions.get(key).is_some_and(|resource| can_be_leased(resource));
-            (fence == Some(Fence::Required) && leasable || self.has_leased_primary(key))
-                && !record.is_unleased
+            (fence == Some(Fence::Required) && leasable || self.is_leased_agent(key)) && !record.is_unleased
         };
         self.is_leased(key, catalogue) || is_late()
     }
 
-    /// Whether an instance was started or last probed as an OCF resource under the lease.
+    /// Whether an instance was started or last probed as an OCF resource or a systemd unit under the lease.
+    fn is_leased_agent(&self, key: &Key) -> bool {
+        self.known_definitions(key).any(|resource| resource.is_leased_agent())
+    }
+
+    /// The same for an OCF resource alone.
     pub(super) fn has_leased_primary(&self, key: &Key) -> bool {
-        let mut known = self.definitions.get(key).into_iter().chain(self.unverified.get(key));
-        known.any(|resource| resource.has_leased_primary())
+        self.known_definitions(key).any(|resource| resource.has_leased_primary())
+    }
+
+    fn known_definitions(&self, key: &Key) -> impl Iterator<Item = &Arc<Resource>> {
+        self.definitions.get(key).into_iter().chain(self.unverified.get(key))
     }
 
     /// What keeps something single that is not configured any more, as far as this node knows.

@@ -351,15 +351,24 @@ impl Desired {
         said.filter(fits).unwrap_or(usual)
     }
 
-    /// The same for a resource with what its template says, which may also [ask for the lease](Resource::has_leased_primary).
+    /// The same for a resource with what its template says, which may also [ask for the lease](Resource::is_leased_agent).
     pub fn fence_of(&self, resource: &Resource, said: Option<Fence>, pair: bool) -> Fence {
-        if resource.has_leased_primary() { Fence::Lease } else { self.fence(resource.kind, said, pair) }
+        if resource.is_leased_agent() { Fence::Lease } else { self.fence(resource.kind, said, pair) }
+    }
+
+    /// The names of the OCF resources and systemd units that the lease protects.
+    pub fn leased_agents(&self) -> impl Iterator<Item = &str> {
+        self.leased_where(Resource::is_leased_agent)
     }
 
     /// The names of the resources whose primary the lease protects.
     pub fn leased_primaries(&self) -> impl Iterator<Item = &str> {
+        self.leased_where(Resource::has_leased_primary)
+    }
+
+    fn leased_where(&self, is_wanted: fn(&Resource) -> bool) -> impl Iterator<Item = &str> {
         let asking = self.resources.iter().filter(|resource| resource.meta.fence == Some(Fence::Lease));
-        asking.filter(|resource| self.whole(resource).has_leased_primary()).map(|resource| &*resource.name)
+        asking.filter(move |resource| is_wanted(&self.whole(resource))).map(|resource| &*resource.name)
     }
 
     /// The meta attributes of all resources, templates, groups and clones, and the defaults.
@@ -394,10 +403,15 @@ impl Resource {
         (prefix.parse::<u8>().ok()? <= longest).then_some(address)
     }
 
-    /// Whether it is an OCF resource that asks for the lease itself; of a resource with what its template says. A lease
-    /// that such a resource only inherits means fencing.
+    /// Whether it is an OCF resource or a systemd unit that asks for the lease itself; of a resource with what its template says.
+    /// A lease that such a resource only inherits means fencing.
+    pub fn is_leased_agent(&self) -> bool {
+        self.kind.is_some_and(Kind::has_lease_on_request) && self.meta.fence == Some(Fence::Lease)
+    }
+
+    /// The same for an OCF resource, of which the lease protects the promoted instance.
     pub fn has_leased_primary(&self) -> bool {
-        self.kind == Some(Kind::Ocf) && self.meta.fence == Some(Fence::Lease)
+        self.kind == Some(Kind::Ocf) && self.is_leased_agent()
     }
 
     /// Whether a parameter is set to true.
@@ -422,7 +436,8 @@ impl Resource {
         utilization.extend(self.utilization.clone());
         let kind: Option<Kind> = self.kind.or(template.kind);
         let mut meta: Meta = self.meta.or(&template.meta);
-        if kind == Some(Kind::Ocf) && self.meta.fence.is_none() && meta.fence == Some(Fence::Lease) {
+        let inherits_lease: bool = self.meta.fence.is_none() && meta.fence == Some(Fence::Lease);
+        if inherits_lease && kind.is_some_and(Kind::has_lease_on_request) {
             meta.fence = Some(Fence::Required);
         }
         Self {
@@ -473,6 +488,11 @@ impl Role {
 }
 
 impl Kind {
+    /// Whether the lease can protect it, but only if the resource itself says so.
+    pub const fn has_lease_on_request(self) -> bool {
+        matches!(self, Self::Ocf | Self::Systemd)
+    }
+
     /// What keeps a resource of this kind single, unless it says otherwise.
     pub fn fence(self) -> Fence {
         match self {

@@ -50,10 +50,10 @@ impl Own {
     }
 
     /// The same for instances that were started or found before their resource asked for the lease.
-    pub(super) fn note_ungated_primaries(&mut self, catalogue: &Catalogue) -> Vec<Update> {
+    pub(super) fn note_ungated_agents(&mut self, catalogue: &Catalogue) -> Vec<Update> {
         let mut news: Vec<Update> = Vec::new();
-        for key in &catalogue.leased_primaries {
-            if self.records.get(key).is_some_and(Record::is_active) && !self.has_leased_primary(key) {
+        for key in &catalogue.leased_agents {
+            if self.records.get(key).is_some_and(Record::is_active) && !self.is_leased_agent(key) {
                 news.extend(self.note_escape(key.clone()));
             }
         }
@@ -113,8 +113,8 @@ impl Own {
             return ended;
         };
         record.definition = digest(asked);
-        let is_on_wrong_side: bool = asked.has_leased_primary() != former.has_leased_primary()
-            && asked.has_leased_primary() == record.is_unleased;
+        let is_on_wrong_side: bool = asked.is_leased_agent() != former.is_leased_agent()
+            && asked.is_leased_agent() == record.is_unleased;
         match ended {
             _ if task != Task::Probe => ended,
             // No agent sees the gate, so only a restart gives it the protection that is configured now.
