@@ -91,7 +91,11 @@ impl Watch {
     /// Never did two nodes serve it at once, and none past its gate.
     pub(crate) fn judge(self, lab: Lab) -> Result<()> {
         self.one_holder()?;
-        ensure!(!self.prober.answers().is_empty(), "nobody ever answered: this shows nothing");
+        // A test whose address is silent most of the time may end in the moment in which the gate opens.
+        wait("a client has got an answer, without which this shows nothing", || {
+            Ok(!self.prober.answers().is_empty())
+        })?;
+        self.one_holder()?;
         drop(self);
         lab.down()
     }
