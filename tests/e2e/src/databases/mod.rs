@@ -1,6 +1,7 @@
 //! Replicated databases with Debian's agents, set up and operated by the commands of their how-to pages. A client writes all the
 //! time, and no acknowledged write may be lost.
 
+mod comparison;
 mod leased_postgres;
 mod mariadb;
 mod postgres;
@@ -48,6 +49,14 @@ pub(super) const TESTS: &[Test] = &[
         timeout: HOURS,
         run: leased_postgres::without_protection,
     },
+    Test { name: "comparison/killed_nginx", needs: SERIES, timeout: HOURS, run: comparison::killed_nginx },
+    Test { name: "comparison/killed_pgsql", needs: SERIES, timeout: HOURS, run: comparison::killed_pgsql },
+    Test {
+        name: "comparison/crashed_primary",
+        needs: SERIES,
+        timeout: HOURS,
+        run: comparison::crashed_primary,
+    },
 ];
 
 const LONG: Duration = Duration::from_secs(600);
@@ -78,10 +87,17 @@ struct Cluster {
 
 impl Cluster {
     fn new(ctx: &Ctx, installation: &'static Installation, page: Page) -> Result<Self> {
+        let cluster: Self = Self::without_daemons(ctx.spec(), installation, page)?;
+        cluster.lab.start_all()?;
+        all_up(&cluster.lab)?;
+        Ok(cluster)
+    }
+
+    fn without_daemons(spec: LabSpec, installation: &'static Installation, page: Page) -> Result<Self> {
         if let Some(path) = installation.files.iter().find(|path| !Path::new(path).exists()) {
             return Err(Skip(format!("{path} is missing")).into());
         }
-        let lab = Lab::up(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+        let lab = Lab::up(LabSpec { addresses: Vec::new(), ..spec })?;
         let mut hosts = "127.0.0.1 localhost\n".to_owned();
         for node in lab.nodes() {
             writeln!(hosts, "{} {}", node.service_address()?, node.name())?;
@@ -89,8 +105,6 @@ impl Cluster {
         fs::write(lab.dir().join("hosts"), hosts)?;
         let cluster = Self { fence: Fence::new(&lab)?, lab, page, installation, began: Instant::now() };
         NODES.iter().try_for_each(|node| cluster.mount(node))?;
-        cluster.lab.start_all()?;
-        all_up(&cluster.lab)?;
         Ok(cluster)
     }
 

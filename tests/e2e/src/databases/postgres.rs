@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
@@ -40,12 +41,16 @@ pub(super) const DIALECT: Dialect = Dialect {
 pub(super) const CREATE_TABLE: &str =
     "psql -c \"ALTER ROLE postgres PASSWORD 'secret'; CREATE TABLE written (number bigint)\"";
 
-/// The how-to page, for the installed version.
-pub(super) fn page() -> Result<Page> {
+/// The directory of the newest installed version.
+pub(super) fn programs() -> Result<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let newest = versions.map(|version| version.path()).filter(|path| path.join("bin/initdb").exists()).max();
-    let newest = newest.ok_or_else(|| Skip("PostgreSQL is missing".to_owned()))?;
-    Ok(Page::read("postgresql.md")?.replace("/usr/lib/postgresql/15", &newest.to_string_lossy()))
+    Ok(newest.ok_or_else(|| Skip("PostgreSQL is missing".to_owned()))?)
+}
+
+/// The how-to page, for that version.
+pub(super) fn page() -> Result<Page> {
+    Ok(Page::read("postgresql.md")?.replace("/usr/lib/postgresql/15", &programs()?.to_string_lossy()))
 }
 
 /// The page's configuration for pgsql, with the `meta` line of this section.

@@ -24,7 +24,7 @@ const BATCH: u64 = 50;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The address in each dialect's command.
-const FLOATING_IP: &str = "10.78.0.50";
+pub(super) const FLOATING_IP: &str = "10.78.0.50";
 
 /// Where and how a writer connects.
 #[derive(Clone)]

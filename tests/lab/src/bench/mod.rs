@@ -16,7 +16,7 @@ mod gate;
 mod libcpg;
 mod log_tail;
 pub mod machine;
-mod pacemaker;
+pub mod pacemaker;
 pub mod peers;
 pub mod prober;
 mod relay;

@@ -108,14 +108,15 @@ fn turn(lab: &Lab, runs: std::ops::Range<usize>, result: &mut EngineResult) -> R
 }
 
 /// The `totem` keys for this token timeout. Corosync also needs [`set_knet_pings`].
-pub(super) fn short_token(token_ms: u32) -> BTreeMap<String, String> {
+#[must_use]
+pub fn short_token(token_ms: u32) -> BTreeMap<String, String> {
     // With its default of 4 retransmits, Corosync refuses a token timeout below 126 ms.
     let totem = [("token", token_ms), ("token_coefficient", 0), ("token_retransmits_before_loss_const", 3)];
     totem.map(|(key, value)| (key.to_owned(), value.to_string())).into()
 }
 
 /// Corosync derives knet's ping timeout from the token timeout. At 100 ms its healthy links then go down again and again.
-pub(super) fn set_knet_pings(lab: &Lab) -> Result<()> {
+pub fn set_knet_pings(lab: &Lab) -> Result<()> {
     let interface = |link| {
         format!("interface {{\nlinknumber: {link}\nknet_ping_interval: 200\nknet_ping_timeout: 1000\n}}\n")
     };
