@@ -506,6 +506,14 @@ fn clear_addresses(
 fn no_gated_services(config: &Config) -> Result<(), Refusal> {
     let running = Pins::gated_services(Path::new(BPFFS), config.cluster().name());
     let Some(path) = running.first() else { return Ok(()) };
+    if path.is_file() {
+        let text: String = format!(
+            "a lease-protected unit would lose its gate: stop it with systemctl, remove {}, run `systemctl \
+             daemon-reload`, and try again",
+            path.display()
+        );
+        return Err(Refusal::because(Exit::Failed, text));
+    }
     let path = path.display();
     let text = format!(
         "lease-protected services still run in {path} and would lose their gate: kill them (`echo 1 > \

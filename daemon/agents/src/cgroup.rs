@@ -124,7 +124,7 @@ impl Tree {
     }
 
     /// Whether the resource is a systemd unit that still runs where a daemon has found it behind the gate.
-    pub fn has_gated_unit(&self, name: &str) -> bool {
+    fn has_gated_unit(&self, name: &str) -> bool {
         let is_gated_unit = |id: u64| matches!(Former::find(id), Former::Running(path) if is_in_slice(&path));
         self.id_file(name).and_then(|file| orphans::read(&file)).into_iter().flatten().any(is_gated_unit)
     }

@@ -74,6 +74,8 @@ pub(crate) struct Lane {
     deaths: Cell<Option<UnitDeaths>>,
     /// The systemd unit that was given a drop-in.
     ordered_unit: Cell<Option<String>>,
+    /// The systemd unit that was last started or checked under the lease.
+    leased_unit: Cell<Option<String>>,
     repeating: RefCell<BTreeMap<u64, Rc<Recall>>>,
 }
 
@@ -239,6 +241,7 @@ impl Desk {
                 is_new: Cell::new(true),
                 deaths: Cell::new(None),
                 ordered_unit: Cell::new(None),
+                leased_unit: Cell::new(None),
                 repeating: RefCell::default(),
             })
         });
@@ -322,6 +325,9 @@ impl Desk {
             lane.ordered_unit.set(None);
             agent::systemd::remove_drop_in(bus, unit, drop_ins).await;
         }
+        if order.is_gated {
+            lane.leased_unit.set(Some(unit.to_owned()));
+        }
         let leased = LeasedUnit::new(unit, &self.settings, &lane.home);
         let done = async {
             leased.before_action(order).await?;
@@ -340,11 +346,22 @@ impl Desk {
 
     fn release(&self, resource: String) {
         let Some(lane) = self.lanes.borrow().get(&(resource, false)).cloned() else { return };
-        let Some(unit) = lane.ordered_unit.take() else { return };
+        let (ordered, leased): (Option<String>, Option<String>) =
+            (lane.ordered_unit.take(), lane.leased_unit.take());
+        if ordered.is_none() && leased.is_none() {
+            return;
+        }
         let settings: Rc<Settings> = Rc::clone(&self.settings);
         tokio::task::spawn_local(async move {
             let _turn = lane.turn.lock().await;
-            agent::systemd::remove_drop_in(settings.bus.as_deref(), &unit, &settings.shutdown_order).await;
+            if let Some(unit) = ordered {
+                agent::systemd::remove_drop_in(settings.bus.as_deref(), &unit, &settings.shutdown_order)
+                    .await;
+            }
+            // It was found stopped, so no stop may follow.
+            if let Some(unit) = leased {
+                LeasedUnit::new(&unit, &settings, &lane.home).leave_slice().await;
+            }
         });
     }
 

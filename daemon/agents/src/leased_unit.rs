@@ -3,12 +3,17 @@
 //! A drop-in puts the unit into a slice whose cgroup has the gate, so every process that systemd starts or restarts for it is behind the
 //! gate from its first packet. With `IPEgressFilterPath=`, the gate would depend on what systemd does with it at each reload.
 
-use std::fmt;
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+mod objection;
 
-use crate::Settings;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fmt, fs, io};
+
+use tokio::time::{sleep, timeout};
+
+pub use self::objection::lease_objection;
+use self::objection::{cannot_protect, objection};
 use crate::agent::Refusal;
 use crate::agent::drop_in::DropIn;
 use crate::agent::systemd::{RELOAD_WAIT, Systemd, check_booted, full_name, until_answered};
@@ -16,10 +21,14 @@ use crate::cgroup::{Cgroup, Former, path_of};
 use crate::home::Home;
 use crate::order::{Action, Code, Order, Outcome, Report};
 use crate::teller::Teller;
+use crate::{Settings, ShutdownOrder};
 
 /// Below `system.slice`, whose limits still apply.
-const SLICE: &str = "system-ringbeat.slice";
+pub const SLICE: &str = "system-ringbeat.slice";
 const DROP_IN_NAME: &str = "50-ringbeat-lease.conf";
+
+/// systemd has noticed the exit of a process after so long.
+const EXIT_WAIT: Duration = Duration::from_millis(200);
 
 const NO_PROCESS: &str = "the unit has no process behind the gate, so the lease cannot protect it; \
                           name the unit that runs the server itself, or set fence = \"required\"";
@@ -28,8 +37,8 @@ const NO_PROCESS: &str = "the unit has no process behind the gate, so the lease 
 pub trait SliceGate: fmt::Debug + Send + Sync {
     /// The gate stays until the cgroup is removed, whatever becomes of the daemon.
     fn attach(&self, cgroup: &Path) -> io::Result<()>;
-    /// Whether the cgroup with this id has the gate.
-    fn is_attached(&self, id: u64) -> bool;
+    /// The ids of all cgroups that have the gate.
+    fn cgroups(&self) -> Vec<u64>;
 }
 
 /// One unit on this node.
@@ -44,11 +53,17 @@ pub(crate) fn is_in_slice(cgroup: &Path) -> bool {
     cgroup.parent().is_some_and(|parent| parent.ends_with(SLICE))
 }
 
-/// Whether a unit loses nothing by the change of its slice. systemd gives the instances of a template a slice of their own.
-fn is_default_slice(unit: &str, slice: &str) -> bool {
-    let template: Option<String> =
-        unit.split_once('@').map(|(prefix, _)| format!("system-{}.slice", prefix.replace('-', "\\x2d")));
-    ["system.slice", SLICE].contains(&slice) || template.is_some_and(|own| own == slice)
+/// The drop-ins of all units on this node that systemd would start in the slice.
+pub fn leased_drop_ins() -> Vec<PathBuf> {
+    let entries = fs::read_dir(ShutdownOrder::of_this_daemon().directory).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path().join(DROP_IN_NAME)).filter(|path| path.exists()).collect()
+}
+
+/// Whether a unit that an earlier daemon has started is still behind the gate, also after restarts by systemd.
+pub fn is_unit_gated(unit: &str, gate: &dyn SliceGate) -> bool {
+    let drop_in = DropIn::new(&ShutdownOrder::of_this_daemon().directory, &full_name(unit), DROP_IN_NAME);
+    let is_slice = |id: u64| path_of(id).is_ok_and(|path| path.ends_with(SLICE));
+    drop_in.exists() && gate.cgroups().into_iter().any(is_slice)
 }
 
 impl<'a> LeasedUnit<'a> {
@@ -74,6 +89,11 @@ impl<'a> LeasedUnit<'a> {
             return;
         }
         if order.action == Action::Stop {
+            if !self.kill_leftovers().await {
+                let reason: String = format!("some processes of {} have survived SIGKILL", self.name);
+                (outcome.code, outcome.reason) = (Code::Generic, reason);
+                return;
+            }
             if let Err(error) = self.home.orphans.end().await {
                 tracing::warn!(resource = order.resource, %error, "cannot close the stopped unit's connections");
             }
@@ -82,9 +102,9 @@ impl<'a> LeasedUnit<'a> {
         if !order.is_gated {
             return;
         }
-        match self.is_gated().await {
-            Ok(true) => {}
-            Ok(false) => {
+        match self.has_escaped().await {
+            Ok(false) => {}
+            Ok(true) => {
                 teller.tell(Report::Escaped { resource: order.resource.clone() });
                 if order.action == Action::Start {
                     (outcome.code, outcome.reason) = (Code::Generic, NO_PROCESS.to_owned());
@@ -94,6 +114,30 @@ impl<'a> LeasedUnit<'a> {
             Err(_) if order.every.is_some() => {}
             Err(refused) => (outcome.code, outcome.reason) = refused,
         }
+    }
+
+    /// With `KillMode=process`, systemd leaves processes behind, which would send again when the gate opens. True if none is left.
+    async fn kill_leftovers(&self) -> bool {
+        let mut is_clear: bool = true;
+        for id in self.home.orphans.cgroups() {
+            if let Former::Running(path) = Former::find(id)
+                && is_in_slice(&path)
+                && let Ok(cgroup) = Cgroup::open(path)
+            {
+                is_clear &= cgroup.clear().await;
+            }
+        }
+        is_clear
+    }
+
+    /// A unit that has just died has no process behind the gate either, and is left to its monitor.
+    async fn has_escaped(&self) -> Result<bool, Refusal> {
+        if self.is_gated().await? {
+            return Ok(false);
+        }
+        sleep(EXIT_WAIT).await;
+        let is_active: bool = ask(|| async { self.systemd().await?.is_active(&self.name).await }).await?;
+        Ok(is_active && !self.is_gated().await?)
     }
 
     fn drop_in(&self) -> DropIn {
@@ -107,34 +151,17 @@ impl<'a> LeasedUnit<'a> {
 
     async fn enter_slice(&self) -> Result<(), Refusal> {
         let name: &str = &self.name;
-        let refuse = |why: String| {
-            (Code::Installed, format!("the lease cannot protect {name}: {why}, or set fence = \"required\""))
-        };
-        if !name.ends_with(".service") {
-            return Err(refuse("it is no service; name the unit that runs the server".to_owned()));
-        }
         let systemd: Systemd = self.systemd().await?;
-        // systemd opens such sockets itself, outside the gate.
-        let triggers: Vec<String> = systemd.list(name, "TriggeredBy").await?;
-        if let Some(socket) = triggers.iter().find(|trigger| trigger.ends_with(".socket")) {
-            return Err(refuse(format!(
-                "it gets sockets from {socket}; let it open its own and mask that unit"
-            )));
+        if let Some(why) = objection(&systemd, name).await? {
+            return Err((Code::Installed, why));
         }
-        let slice: String = systemd.service_property(name, "Slice").await?;
-        if slice.is_empty() {
+        if systemd.service_property::<String>(name, "Slice").await?.is_empty() {
             return Err((Code::Installed, format!("{name} is missing, masked or invalid on this node")));
-        }
-        if !is_default_slice(name, &slice) {
-            return Err(refuse(format!("it would have to leave {slice}; remove its Slice=")));
         }
 
         // The gate comes first: from the drop-in on, any start puts processes there.
         systemd.job("StartUnit", SLICE).await?;
-        let id: u64 = match systemd.cgroup_id(SLICE).await {
-            Err((Code::Generic, _)) => return Err(refuse("that needs systemd 250; upgrade it".to_owned())),
-            other => other?,
-        };
+        let id: u64 = systemd.cgroup_id(SLICE).await?;
         let gate = self.settings.slice_gate.as_ref().ok_or_else(|| io::Error::other("this node has no gate"));
         gate.and_then(|gate| gate.attach(&path_of(id)?))
             .map_err(|error| (Code::Installed, format!("cannot attach the gate to {SLICE}: {error}")))?;
@@ -147,7 +174,7 @@ impl<'a> LeasedUnit<'a> {
             systemd.reload().await?;
             if !self.has_slice(&systemd).await? {
                 let why = format!("systemd does not put it into {SLICE}; see `systemctl cat {name}`");
-                return Err(refuse(why));
+                return Err((Code::Installed, cannot_protect(name, &why)));
             }
         }
         Ok(())
@@ -158,7 +185,7 @@ impl<'a> LeasedUnit<'a> {
     }
 
     /// The unit is stopped. A failure is only logged, because a stop that fails has the node fenced.
-    async fn leave_slice(&self) {
+    pub(crate) async fn leave_slice(&self) {
         if !self.drop_in().remove() {
             return;
         }
@@ -166,7 +193,7 @@ impl<'a> LeasedUnit<'a> {
             let systemd: Systemd = self.systemd().await?;
             if self.has_slice(&systemd).await? { systemd.reload().await } else { Ok(()) }
         };
-        if let Ok(Err((_, error))) = tokio::time::timeout(RELOAD_WAIT, reloaded).await {
+        if let Ok(Err((_, error))) = timeout(RELOAD_WAIT, reloaded).await {
             tracing::warn!(
                 unit = self.name,
                 error,
@@ -177,18 +204,17 @@ impl<'a> LeasedUnit<'a> {
 
     /// Whether the unit has processes, and those are behind the gate. Their cgroup is noted for the stop.
     async fn is_gated(&self) -> Result<bool, Refusal> {
-        let asked =
-            until_answered(RELOAD_WAIT, || async { self.systemd().await?.cgroup_id(&self.name).await });
-        let id: u64 = match tokio::time::timeout(RELOAD_WAIT, asked).await {
-            Ok(Err((Code::Generic, _))) => return Ok(false),
-            Ok(answer) => answer?,
-            Err(_) => return Err((Code::TimedOut, "systemd does not answer".to_owned())),
+        let id: u64 = match ask(|| async { self.systemd().await?.cgroup_id(&self.name).await }).await {
+            // It is no service, or systemd is too old.
+            Err((Code::Generic, _)) => return Ok(false),
+            answer => answer?,
         };
         let Former::Running(path) = Former::find(id) else { return Ok(false) };
         let slice_id: Option<u64> =
             path.parent().and_then(|slice| slice.metadata().ok()).map(|metadata| metadata.ino());
         let gate = self.settings.slice_gate.as_ref();
-        let is_gated: bool = gate.zip(slice_id).is_some_and(|(gate, slice_id)| gate.is_attached(slice_id));
+        let is_gated: bool =
+            gate.zip(slice_id).is_some_and(|(gate, slice_id)| gate.cgroups().contains(&slice_id));
         if is_gated && let Ok(cgroup) = Cgroup::open(path) {
             self.home.orphans.note_once(&cgroup);
         }
@@ -196,15 +222,11 @@ impl<'a> LeasedUnit<'a> {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_slice_that_the_administrator_has_chosen_is_kept() {
-        assert!(is_default_slice("redis.service", "system.slice"));
-        assert!(is_default_slice("redis-server@a.service", "system-redis\\x2dserver.slice"));
-        assert!(!is_default_slice("redis.service", "system-redis.slice"));
-        assert!(!is_default_slice("redis@a.service", "databases.slice"));
-    }
+/// Asks systemd outside an action's timeout, which may be executed anew meanwhile.
+async fn ask<T, F>(question: impl Fn() -> F) -> Result<T, Refusal>
+where
+    F: Future<Output = Result<T, Refusal>>,
+{
+    let answer = timeout(RELOAD_WAIT, until_answered(RELOAD_WAIT, question)).await;
+    answer.unwrap_or_else(|_| Err((Code::TimedOut, "systemd does not answer".to_owned())))
 }

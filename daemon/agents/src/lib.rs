@@ -58,7 +58,9 @@ pub use self::cgroup::{CgroupError, Former, Tree};
 pub use self::check::{Check, REACH_MAX};
 pub use self::checksum::internet_checksum;
 pub use self::foreign::{ForeignDaemon, describe_fence_agent, describe_ocf_agent};
-pub use self::leased_unit::SliceGate;
+pub use self::leased_unit::{
+    SLICE as LEASED_SLICE, SliceGate, is_unit_gated, lease_objection, leased_drop_ins,
+};
 pub use self::order::{
     Action, Agent, Attribute, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role, Scope, TIMEOUT,
 };

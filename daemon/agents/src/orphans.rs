@@ -78,7 +78,12 @@ impl Orphans {
         }
     }
 
-    /// The same for a cgroup that may be known already.
+    /// The ids of the cgroups that were noted since the last stop.
+    pub(crate) fn cgroups(&self) -> Vec<u64> {
+        self.lives.borrow().iter().copied().collect()
+    }
+
+    /// The same as [`Self::note`] for a cgroup that may be known already.
     pub(crate) fn note_once(&self, cgroup: &Cgroup) {
         let is_known: bool = cgroup.id().is_some_and(|id| self.lives.borrow().contains(&id));
         if !is_known {

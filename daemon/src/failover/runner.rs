@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use ringbeat_adapters::known::known;
 use ringbeat_adapters::orders::care_of;
-use ringbeat_agents::{Agents, Care, Order, Settings, ShutdownOrder, Tree, send_reload_signal};
+use ringbeat_agents::{
+    Agents, Care, Order, Settings, ShutdownOrder, SliceGate, Tree, is_unit_gated, send_reload_signal,
+};
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::failover::{Act, Key, Version};
 use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::controller::Controller;
 use ringbeat_core::node::restart::LeftResource;
-use ringbeat_core::policy::desired::{Desired, Kind, Value};
+use ringbeat_core::policy::desired::{Desired, Kind, Resource, Value};
 use ringbeat_core::policy::plan::Task;
 
 use super::Homes;
@@ -37,6 +39,7 @@ pub(super) struct ActionRunner {
     outdated_ns: Option<u64>,
     /// The view and the configuration of that status.
     informed: Option<(View, Option<Version>)>,
+    slice_gate: Option<Arc<dyn SliceGate>>,
     /// The `[agent_environment]` that the agents have.
     environment: BTreeMap<String, Value>,
 }
@@ -44,7 +47,7 @@ pub(super) struct ActionRunner {
 impl ActionRunner {
     /// A witness has no agents.
     pub(super) fn start(config: &Config, homes: Homes, actions_max: usize) -> io::Result<Self> {
-        let cgroups = homes.cgroups.clone();
+        let (cgroups, slice_gate) = (homes.cgroups.clone(), homes.slice_gate.clone());
         let settings = || Settings {
             cgroups: homes.cgroups,
             gate: homes.gate,
@@ -67,6 +70,7 @@ impl ActionRunner {
             },
             starts: Starts::new(config.cluster().control()),
             cgroups,
+            slice_gate,
             interface_gates: homes.interface_gates,
             outdated_ns: None,
             informed: None,
@@ -95,11 +99,16 @@ impl ActionRunner {
             let start = starts.remove(&name);
             let is_unfinished = start.as_ref().is_some_and(|start| !start.is_finished);
             let definition = start.map(|start| Arc::new(start.resource));
-            let is_gated: bool =
-                gated.contains(&name) || cgroups.is_some_and(|tree| tree.has_gated_unit(&name));
+            let is_gated: bool = gated.contains(&name)
+                || definition.as_deref().is_some_and(|resource| self.is_gated_unit(resource));
             LeftResource { key: Key::of(&name), is_gated, definition, is_unfinished }
         });
         left.collect()
+    }
+
+    fn is_gated_unit(&self, resource: &Resource) -> bool {
+        let unit: Option<&str> = resource.agent.as_deref().filter(|_| resource.kind == Some(Kind::Systemd));
+        unit.zip(self.slice_gate.as_deref()).is_some_and(|(unit, gate)| is_unit_gated(unit, gate))
     }
 
     /// A resource no longer runs here. In a trial it may be the other engine's now, and no later daemon must find its processes.

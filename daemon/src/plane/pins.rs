@@ -333,16 +333,19 @@ impl Pins {
     }
 
     /// The cgroups that a former daemon of a cluster had put the gate on and in which something runs: it has to stay
-    /// there.
+    /// there. Before them come the drop-ins of units, which systemd may restart at any time.
     pub fn gated_services(bpffs: &Path, cluster: &str) -> Vec<PathBuf> {
         let folders = fs::read_dir(home(bpffs, cluster)).into_iter().flatten().flatten();
         let pins = folders.flat_map(|folder| fs::read_dir(folder.path()).into_iter().flatten().flatten());
         let ids = pins.filter_map(|pin| gated_cgroup(pin.file_name().to_str()?));
-        let running = ids.collect::<BTreeSet<_>>().into_iter().filter_map(|id| match Former::find(id) {
+        let ids: BTreeSet<u64> = ids.collect();
+        let drop_ins: Vec<PathBuf> =
+            if ids.is_empty() { Vec::new() } else { ringbeat_agents::leased_drop_ins() };
+        let running = ids.into_iter().filter_map(|id| match Former::find(id) {
             Former::Running(path) => Some(path),
             Former::Empty | Former::Gone => None,
         });
-        running.collect()
+        drop_ins.into_iter().chain(running).collect()
     }
 
     /// Removes whatever is pinned for a cluster, of any ABI, and whoever made it.

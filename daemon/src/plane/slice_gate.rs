@@ -10,7 +10,7 @@ use std::path::Path;
 use ringbeat_agents::SliceGate;
 
 use super::attach::InterfaceProgram;
-use super::pins::{Pins, cgroup_pin};
+use super::pins::{Pins, cgroup_pin, gated_cgroup};
 use crate::sys::bpf;
 
 /// The word in a pin's name, and whether that is the egress.
@@ -39,7 +39,9 @@ impl SliceGate for SliceProgram {
         Ok(())
     }
 
-    fn is_attached(&self, id: u64) -> bool {
-        self.0.pins().is_some_and(|pins| DIRECTIONS.iter().all(|(word, _)| pins.has(&cgroup_pin(word, id))))
+    fn cgroups(&self) -> Vec<u64> {
+        let Some(pins) = self.0.pins() else { return Vec::new() };
+        let has_both = |id: &u64| DIRECTIONS.iter().all(|(word, _)| pins.has(&cgroup_pin(word, *id)));
+        pins.names().iter().filter_map(|pin| gated_cgroup(pin)).filter(has_both).collect()
     }
 }

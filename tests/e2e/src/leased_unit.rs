@@ -12,7 +12,7 @@ use crate::{
     Broken, Ctx, PACKAGES, Test,
     leased_primary::{first_answer, other_than, server},
     support::{
-        commands::prints,
+        commands::{prints, shell},
         expect::{all_up, wait, wait_or_broken},
         floating_ip::patient,
         node_config::hand_over,
@@ -26,8 +26,10 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "leased_unit/outside_the_gate", needs: PACKAGES, timeout: LONG, run: outside_the_gate },
 ];
 
-/// Answers with a number that no other process has.
+/// Answers with a number that no other process has. Its child outlives it, and the unit's `KillMode=` leaves that running.
 const SERVER: &str = "import os, socket, sys
+if os.fork() == 0:
+    os.execv('/bin/sleep', ['sleep', 'infinity'])
 listener, token = socket.create_server(('', int(sys.argv[1]))), os.urandom(8).hex().encode()
 while True:
     try:
@@ -52,7 +54,8 @@ fn cluster(ctx: &Ctx) -> Result<Lab> {
     for node in lab.nodes() {
         systemd::start(&node)?;
         fs::write(systemd::directory(&node).join("server.py"), SERVER)?;
-        let service: String = format!("[Service]\nExecStart=/usr/bin/python3 -IS /run/dbus/server.py {PORT}");
+        let service: String =
+            format!("[Service]\nKillMode=process\nExecStart=/usr/bin/python3 -IS /run/dbus/server.py {PORT}");
         write_unit(&node, "server.service", &service)?;
     }
     Ok(lab)
@@ -122,6 +125,21 @@ fn fails_over(ctx: &mut Ctx) -> Result<()> {
         Ok(!drop_in.exists())
     })?;
     ensure!(holder(&lab, "jobs")?.0 == second, "the unit has left {second}");
+    let slice = node.cgroup()?.join("systemd/system.slice/system-ringbeat.slice/cgroup.events");
+    ensure!(
+        fs::read_to_string(slice)?.contains("populated 0"),
+        Broken("a process has outlived the stop".to_owned())
+    );
+
+    ctx.step("a daemon stops in maintenance while the unit is down, and systemd starts the unit afterwards");
+    let node = lab.node(&second)?;
+    shell(&node, &format!("ringbeat node maintenance {second} --wait"))?;
+    systemd::call(&node, "KillUnit", "string:server.service string:all int32:9")?;
+    node.stop(LONG)?;
+    systemd::call(&node, "RestartUnit", "string:server.service string:replace")?;
+    let listens: String = format!("ss -Htln sport {PORT} | grep -q .");
+    wait("it listens", || Ok(shell(&node, &listens).is_ok()))?;
+    ensure!(server(&lab, &second)?.is_none(), Broken(format!("{second} answers without a daemon")));
     lab.down()
 }
 
@@ -138,12 +156,14 @@ fn outside_the_gate(ctx: &mut Ctx) -> Result<()> {
         write_unit(&node, "activated.socket", "[Socket]\nListenStream=7777")?;
         systemd::call(&node, "StartUnit", "string:activated.socket string:replace")?;
     }
-    for (unit, reason) in [("activated", "activated.socket"), ("wrapper", "no process behind the gate")] {
-        apply(&n1, &leased(unit, 500))?;
-        wait(&format!("`mon` says `{reason}`"), || Ok(prints(&n1, "mon -1", &[reason]).is_ok()))?;
-        apply(&n1, "")?;
-        wait("nothing runs", || Ok(is_at_rest(&n1)? && runs_on(&n1, "jobs")?.is_empty()))?;
-    }
+    let path = lab.dir().join("activated.toml");
+    fs::write(&path, leased("activated", 500))?;
+    let code: i32 = prints(&n1, &format!("config apply {}", path.display()), &["activated.socket"])?;
+    ensure!(code != 0, "a unit with a socket is accepted");
+    apply(&n1, &leased("wrapper", 500))?;
+    wait("`mon` gives the reason", || Ok(prints(&n1, "mon -1", &["no process behind the gate"]).is_ok()))?;
+    apply(&n1, "")?;
+    wait("nothing runs", || Ok(is_at_rest(&n1)? && runs_on(&n1, "jobs")?.is_empty()))?;
 
     ctx.step("a unit that was started by hand keeps running, and is not replaced without fencing");
     systemd::call(&lab.node("n2")?, "StartUnit", "string:server.service string:replace")?;

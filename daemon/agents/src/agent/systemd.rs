@@ -263,6 +263,11 @@ impl Systemd {
         self.get(&path, SERVICE, name).await
     }
 
+    pub(crate) async fn is_active(&self, unit: &str) -> Result<bool, Refusal> {
+        let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
+        Ok(matches!(&*self.property(&path, "ActiveState").await?, "active" | "reloading"))
+    }
+
     /// The id of a service's or a slice's cgroup; 0 if it has none. Unlike the path, it is the same in every cgroup namespace.
     pub(crate) async fn cgroup_id(&self, unit: &str) -> Result<u64, Refusal> {
         let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;

@@ -75,7 +75,11 @@ pub(super) fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Opt
         }
         _ => return None,
     };
-    let why = host.support.has(feature).err()?;
+    let Err(why) = host.support.has(feature) else {
+        let unit: &str = resource.agent.as_deref().filter(|_| resource.kind == Some(Kind::Systemd))?;
+        let hint: &str = "change the unit or the resource, or ban the resource from this node";
+        return ringbeat_agents::lease_objection(unit).map(|why| error(&resource.name, why, hint));
+    };
     let hint = "run `ringbeat doctor` there, or ban the resource from this node";
     Some(error(&resource.name, format!("this node cannot {what}: {why}"), hint))
 }

@@ -113,7 +113,7 @@ fn checked_port(resource: &Resource) -> Option<ListenPort> {
     }
 }
 
-/// The id of the cgroup of a running unit, in the slice that systemd gives it by default.
+/// The id of the cgroup of a running unit, in the slice that systemd gives it by default, or in that of the lease.
 fn unit_cgroup(resource: &Resource) -> Option<u64> {
     let Ok(Agent::Systemd(unit)) = agent_of(resource) else { return None };
     let stem: &str = unit.strip_suffix(".service").unwrap_or(&unit);
@@ -121,7 +121,8 @@ fn unit_cgroup(resource: &Resource) -> Option<u64> {
         .split_once('@')
         .map(|(template, _)| format!("system-{}.slice/", template.replace('-', r"\x2d")))
         .unwrap_or_default();
-    fs::metadata(format!("/sys/fs/cgroup/system.slice/{slice}{stem}.service"))
-        .ok()
+    let find = |slice: &str| fs::metadata(format!("/sys/fs/cgroup/system.slice/{slice}{stem}.service")).ok();
+    find(&slice)
+        .or_else(|| find(&format!("{}/", ringbeat_agents::LEASED_SLICE)))
         .map(|directory| directory.ino())
 }
