@@ -23,7 +23,7 @@ const KNOWN_SEEDS: &[(&str, u64)] = &[
     ("cluster::mutants::ring_block_kept", 51),
     ("cluster::rings::any_ring", 792),
     ("cluster::rings::visited_twice", 141),
-    ("stack::coordinator::former_obeyed", 98),
+    ("stack::coordinator::former_obeyed", 815),
     ("stack::coordinator::name_alone", 34),
     ("stack::coordinator::ordered_unsafe", 15),
     ("stack::coordinator::orders_overtaken", 25),
