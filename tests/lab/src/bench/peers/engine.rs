@@ -121,7 +121,7 @@ pub(super) trait Engine {
     /// The time between two heartbeats. The faults are spread over it.
     fn heartbeat(&self) -> Duration;
 
-    /// The configured timeout. The search for the tolerance begins there.
+    /// The silence after the last heartbeat at which a node is reported. The search for the tolerance begins there.
     fn timeout(&self) -> Duration;
 
     /// How much longer a TCP connection must exist before a fault, for the engine to know it.

@@ -5,6 +5,7 @@
 mod chart;
 mod engine;
 mod faults;
+mod holder_stall;
 mod regression;
 mod results;
 mod steady;
@@ -87,6 +88,8 @@ enum Measure {
     CrowdedCrash,
     /// The longest silence of the holder that raises no alarm
     Tolerance,
+    /// Failovers after stalls of 3 to 300 ms of the holder's machine alone
+    HolderStall,
     /// False alarms with two busy loops for each core
     Load,
     /// False alarms with a real-time busy loop on each core
@@ -318,6 +321,12 @@ impl<'a> Session<'a> {
         if options.has(Measure::Tolerance) && (turn == 0 || !name.is_slow()) {
             let _machine = Machine::start(warm, 0, 0)?;
             result.tolerances_ms.push(tolerance::measure(lab, name)?);
+        }
+        if options.has(Measure::HolderStall) && name.has_address() {
+            let _machine = Machine::start(warm, 0, 0)?;
+            for run in options.runs(name, turn) {
+                result.holder_stalls.get_or_insert_default().measure(lab, name, run)?;
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use serde::Serialize;
 use super::{
     engine::EngineName,
     faults::FaultSample,
+    holder_stall::HolderStalls,
     steady::{FalseAlarms, IdleCost},
 };
 use crate::bench::{Quantiles, libcpg};
@@ -22,6 +23,7 @@ pub(super) struct EngineResult {
     pub(super) crowded_crash: Option<FaultSeries>,
     /// The longest silence that it rode out, in each turn.
     pub(super) tolerances_ms: Vec<f64>,
+    pub(super) holder_stalls: Option<HolderStalls>,
     /// With two busy loops per core. One stall can cause six reports from Ringbeat or BIRD, so counts above
     /// zero do not rank the engines.
     pub(super) under_load: Option<FalseAlarms>,
@@ -44,6 +46,7 @@ impl EngineResult {
             loaded_crash: None,
             crowded_crash: None,
             tolerances_ms: Vec::new(),
+            holder_stalls: None,
             under_load: None,
             under_hogs: None,
             idle: None,

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Lab,
     bench::{
-        machine::{Machine, MachineReport, busy_pct},
+        machine::{Machine, MachineReport, Stall, busy_pct},
         prober::ordinary::{ABOVE_HOGS, PingClient},
         softirqs::IdleSoftirqs,
     },
@@ -109,6 +109,8 @@ pub(super) struct FalseAlarms {
     /// The longest time in which the address did not answer.
     pub(super) unanswered_ms: Option<f64>,
     pub(super) stall_max_ms: f64,
+    /// Stalls of the machine that were longer than the engine's timeout less one heartbeat. On the holder's own machine, each could be a failover.
+    pub(super) stalls_over_tolerance: usize,
 }
 
 impl FalseAlarms {
@@ -134,6 +136,8 @@ impl FalseAlarms {
         }
         let report = machine.report()?;
         self.stall_max_ms = self.stall_max_ms.max(machine.stalled_ms(0, u64::MAX).unwrap_or_default());
+        self.stalls_over_tolerance +=
+            count_longer(machine.stalls(), engine.timeout().saturating_sub(engine.heartbeat()));
         drop(machine);
         self.seconds += start.elapsed().as_secs_f64();
         thread::sleep(AFTER_STRESS);
@@ -149,4 +153,16 @@ impl FalseAlarms {
         engine.settle(lab)?;
         Ok(report)
     }
+}
+
+/// Stalls of several cores that overlap count as one.
+fn count_longer(mut stalls: Vec<Stall>, tolerance: Duration) -> usize {
+    stalls.retain(|stall| stall.ms > tolerance.as_secs_f64() * 1e3);
+    stalls.sort_by_key(Stall::since_ns);
+    let (mut count, mut until_ns): (usize, u64) = (0, 0);
+    for stall in stalls {
+        count += usize::from(stall.since_ns() > until_ns);
+        until_ns = until_ns.max(stall.until_ns);
+    }
+    count
 }

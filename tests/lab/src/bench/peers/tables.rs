@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use super::{
     Comparison,
+    holder_stall::{HolderStalls, LENGTHS_MS},
     results::{EngineResult, FaultSeries, rounded},
     steady::FalseAlarms,
     targets::Bound,
@@ -36,7 +37,14 @@ pub(super) fn render(comparison: &Comparison) -> String {
         "moves",
         "longest outage, ms",
         "longest stall, ms",
+        "stalls over the tolerance",
     ];
+    let lengths: [String; 4] = LENGTHS_MS.map(|ms| format!("{ms} ms"));
+    let stall_head: Vec<&str> =
+        ["engine", "runs"].into_iter().chain(lengths.iter().map(String::as_str)).collect();
+    let stall_cells = |stalls: HolderStalls| -> Vec<String> {
+        [stalls.runs].into_iter().chain(stalls.failovers).map(|count| count.to_string()).collect()
+    };
     let idle = rows(&|result| {
         result.idle.map(|idle| {
             [idle.cpu_pct, idle.threads_pct, idle.busiest_pct, idle.rss_mib, idle.pss_mib].map(rounded).into()
@@ -79,6 +87,11 @@ pub(super) fn render(comparison: &Comparison) -> String {
             &["engine", "ms"],
             rows(&|it| Some(vec![rounded(it.tolerance_ms()?)])),
         ),
+        table(
+            "Failovers after a stall of the holder alone",
+            &stall_head,
+            rows(&|result| result.holder_stalls.map(stall_cells)),
+        ),
         table("No fault, under load", &alarms, rows(&|it| it.under_load.map(alarm_cells))),
         table("No fault, under real-time hogs", &alarms, rows(&|it| it.under_hogs.map(alarm_cells))),
         table(
@@ -119,6 +132,7 @@ fn alarm_cells(alarms: FalseAlarms) -> Vec<String> {
         alarms.moves.map_or_else(|| ABSENT.to_owned(), |moves| moves.to_string()),
         alarms.unanswered_ms.map_or_else(|| ABSENT.to_owned(), rounded),
         rounded(alarms.stall_max_ms),
+        alarms.stalls_over_tolerance.to_string(),
     ]
 }
 

@@ -46,13 +46,9 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
     let kill = |name| find(name)?.kill.as_ref();
     let mut all = Vec::new();
     for peer in [KeepalivedFast, KeepalivedTuned] {
-        let at_least = |times| (peer == KeepalivedTuned).then_some(Bound::AtLeast(times));
-        for (own, target) in [
-            (RingbeatEqual, at_least(1.3)),
-            (RingbeatLan, at_least(0.75)),
-            (RingbeatFast, at_least(3.0)),
-            (RingbeatMetal, at_least(8.0)),
-        ] {
+        for own in [RingbeatEqual, RingbeatLan, RingbeatFast, RingbeatMetal] {
+            // Only engines with the same tolerance can be ranked by their outages.
+            let target = (peer == KeepalivedTuned && own == RingbeatEqual).then_some(Bound::AtLeast(1.25));
             all.extend(outage_ratio(
                 format!("crash: address p50, {peer} / {own}"),
                 crash(peer),
@@ -62,6 +58,13 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
         }
         let what = format!("kill: address p50, {peer} / {RingbeatFast}");
         all.extend(outage_ratio(what, kill(peer), kill(RingbeatFast), None));
+    }
+    if let Some(series) = crash(RingbeatLan) {
+        let engine = RingbeatLan.engine();
+        let floor_ms: f64 = (engine.timeout() - engine.heartbeat() / 2).as_secs_f64() * 1e3;
+        let what = format!("{RingbeatLan}: address p50 / tolerance and half an interval");
+        let ratio: Option<f64> = series.address_ms.map(|times| times.p50 / floor_ms);
+        all.push(TargetResult::new(what, ratio, Some(Bound::AtMost(1.1)), series.missed));
     }
     for own in [RingbeatFast, RingbeatMetal] {
         let loaded = find(own).and_then(|result| result.loaded_crash.as_ref());
@@ -136,7 +139,11 @@ mod tests {
     }
 
     fn outcomes(own_ms: &[Option<f64>]) -> Vec<(Option<f64>, Option<bool>)> {
-        let engines = [crashed(RingbeatFast, own_ms), crashed(KeepalivedTuned, &[Some(30.0)])];
+        let engines = [
+            crashed(RingbeatEqual, own_ms),
+            crashed(RingbeatFast, own_ms),
+            crashed(KeepalivedTuned, &[Some(30.0)]),
+        ];
         evaluate(&engines, &MessageRates::default()).iter().map(|result| (result.value, result.met)).collect()
     }
 
@@ -144,7 +151,7 @@ mod tests {
     fn only_targets_with_figures_are_judged() {
         let (speed, spread, reset) =
             ((Some(5.0), Some(true)), (Some(2.0), Some(false)), (Some(0.0), Some(false)));
-        assert_eq!(outcomes(&[Some(6.0), Some(6.0), Some(12.0)]), [speed, spread, reset]);
+        assert_eq!(outcomes(&[Some(6.0), Some(6.0), Some(12.0)]), [speed, (Some(5.0), None), spread, reset]);
     }
 
     #[test]

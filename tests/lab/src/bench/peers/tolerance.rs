@@ -55,7 +55,7 @@ fn holder(lab: &Lab, name: EngineName) -> Result<String> {
     Ok(format!("n{}", ping.and_then(|it| it.holder()).unwrap_or(1)))
 }
 
-fn silence(lab: &Lab, cut: &Cut, length: Duration) -> Result<Duration> {
+pub(super) fn silence(lab: &Lab, cut: &Cut, length: Duration) -> Result<Duration> {
     let timed = || -> Result<Duration> {
         enter_fifo(ABOVE_HOGS)?;
         let began_ns: u64 = lab.cut(cut)?;

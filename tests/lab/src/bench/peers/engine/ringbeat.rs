@@ -3,6 +3,7 @@
 use std::{path::PathBuf, thread, time::Duration};
 
 use anyhow::Result;
+use ringbeat_common::margin::MarginRule;
 use ringbeat_config::Profile;
 use ringbeat_control::Client;
 use ringbeat_core::probing::HOLD_NS;
@@ -45,7 +46,10 @@ impl Engine for Ringbeat {
     }
 
     fn timeout(&self) -> Duration {
-        self.heartbeat() * self.count.unwrap_or(self.profile.count())
+        let interval_ns: u64 = u64::from(self.profile.interval_us()) * 1000;
+        let timeout_ns: u64 = interval_ns * u64::from(self.count.unwrap_or(self.profile.count()));
+        let rule = MarginRule { interval_ns, timeout_ns, has_drift_wait: self.drift_percent.is_none() };
+        Duration::from_nanos(rule.tolerance_ns() + interval_ns)
     }
 
     fn heartbeat(&self) -> Duration {
