@@ -9,13 +9,10 @@ use anyhow::{Context as _, Result};
 
 use super::{
     Cluster, NODES, first,
-    postgres::{CREATE_TABLE, DIALECT, PGSQL, page, pgsql_configuration, replicating},
-    writer::{Route, Writer},
+    postgres::{CREATE_TABLE, DIALECT, PGSQL, await_write, page, pgsql_configuration, replicating},
+    writer::{FLOATING_IP, Route, Writer},
 };
-use crate::{
-    Ctx,
-    support::{expect::wait_for, resources::SERVER},
-};
+use crate::{Ctx, support::resources::SERVER};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -82,11 +79,7 @@ fn fail_over(cluster: &Cluster, fault: Fault, has_direct_clients: bool) -> Resul
         lab.partition(&[&[primary], &[standby, third]])?;
     }
     let began = Instant::now();
-    // The floating IP is gated on the former primary, and a lost packet must not cost TCP's second.
-    let write = format!("sleep 0.05; timeout 0.25 {} -c 'INSERT INTO written VALUES (-1)'", DIALECT.client);
-    wait_for(SERVER, "a write succeeds", || {
-        Ok(lab.client().output("sh", &["-c", &write])?.status.success())
-    })?;
+    await_write(lab, &[FLOATING_IP])?;
     let outage: Duration = began.elapsed();
 
     if fault == Fault::Crash {

@@ -2,16 +2,19 @@
 
 use std::{
     fs,
+    net::{SocketAddr, TcpStream},
     path::PathBuf,
+    thread,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::Score;
+use ringbeat_lab::Lab;
 
 use super::{
     Cluster, Installation, NODES, Page, first,
-    writer::{Dialect, Writer, numbers},
+    writer::{Dialect, FLOATING_IP, Writer, numbers},
 };
 use crate::{
     Ctx, Skip,
@@ -36,6 +39,8 @@ pub(super) const DIALECT: Dialect = Dialect {
     acknowledged: numbers,
     read: "SELECT number FROM written;",
 };
+
+const POLL: Duration = Duration::from_millis(50);
 
 /// Prepares the primary for that client.
 pub(super) const CREATE_TABLE: &str =
@@ -62,6 +67,24 @@ pub(super) fn pgsql_configuration(protection: Option<&str>) -> Result<String> {
     let resource: String =
         toml("With pgsql")?.replacen("operations = ", &format!("{meta}\noperations = "), 1);
     Ok(toml("Configure the cluster")? + &resource)
+}
+
+/// Waits until a server on one of these addresses accepts a write.
+pub(super) fn await_write(lab: &Lab, addresses: &[&str]) -> Result<()> {
+    let writes = |address: &str| -> Result<bool> {
+        // A lost packet must not cost TCP's second, and a slow login must not be given up.
+        let server = SocketAddr::new(address.parse()?, 5432);
+        if lab.client().in_network(|| TcpStream::connect_timeout(&server, POLL).is_err())? {
+            return Ok(false);
+        }
+        let client: String = DIALECT.client.replace(FLOATING_IP, address);
+        let script: String = format!("timeout 5 {client} -c 'INSERT INTO written VALUES (-1)'");
+        Ok(lab.client().output("sh", &["-c", &script])?.status.success())
+    };
+    wait_for(SERVER, "a write succeeds", || {
+        thread::sleep(POLL);
+        addresses.iter().try_fold(false, |is_done, address| Ok(is_done || writes(address)?))
+    })
 }
 
 /// A running database with a writing client.

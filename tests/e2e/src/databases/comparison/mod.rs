@@ -18,8 +18,8 @@ use anyhow::{Context as _, Result};
 use self::engine::Engine;
 use super::{
     Cluster, NODES,
-    postgres::{CREATE_TABLE, DIALECT, page, pgsql_configuration},
-    writer::Writer,
+    postgres::{CREATE_TABLE, DIALECT, await_write, page, pgsql_configuration},
+    writer::{FLOATING_IP, Writer},
 };
 use crate::{
     Ctx, Skip,
@@ -174,7 +174,7 @@ fn crash_primary(ctx: &Ctx, engine: Engine, desired: &str) -> Result<Duration> {
     let primary: &str = await_synchronous_standby(&cluster)?;
     cluster.shell(primary, false, CREATE_TABLE)?;
     let writer: Writer = Writer::start(&cluster.lab, DIALECT)?;
-    let outage: Duration = time_to_first_write(&cluster, primary, &[DIALECT.client.to_owned()])?;
+    let outage: Duration = time_to_first_write(&cluster, primary, &[FLOATING_IP])?;
     writer.verify(&cluster.lab)?;
     cluster.finish(writer)?;
     Ok(outage)
@@ -198,16 +198,10 @@ fn await_synchronous_standby(cluster: &Cluster) -> Result<&'static str> {
     find().context("the standbys have stopped following")
 }
 
-/// Turns the primary's node off, and waits until one of these psql commands can write.
-fn time_to_first_write(cluster: &Cluster, primary: &str, clients: &[String]) -> Result<Duration> {
+/// Turns the primary's node off, and waits until a server on one of these addresses accepts a write.
+fn time_to_first_write(cluster: &Cluster, primary: &str, addresses: &[&str]) -> Result<Duration> {
     let began = Instant::now();
     cluster.lab.turn_off(primary)?;
-    // A lost packet must not cost TCP's second.
-    let writes =
-        clients.iter().map(|client| format!("timeout 0.25 {client} -c 'INSERT INTO written VALUES (-1)'"));
-    let script: String = format!("sleep 0.05; {}", writes.collect::<Vec<String>>().join(" || "));
-    wait_for(SERVER, "a write succeeds", || {
-        Ok(cluster.lab.client().output("sh", &["-c", &script])?.status.success())
-    })?;
+    await_write(&cluster.lab, addresses)?;
     Ok(began.elapsed())
 }

@@ -10,7 +10,7 @@ use crate::{
     databases::{
         Cluster, NODES,
         postgres::{CREATE_TABLE, DIALECT, PGSQL, page, programs},
-        writer::{FLOATING_IP, Route, Writer},
+        writer::{Route, Writer},
     },
 };
 
@@ -34,11 +34,9 @@ pub(super) fn crash_primary(ctx: &Ctx, timing: &str) -> Result<Duration> {
     let route =
         Route { address: cluster.lab.node(primary)?.service_address()?, timeout_s: 2, first_number: 0 };
     let writer: Writer = Writer::start_on(&cluster.lab, DIALECT, route)?;
-    let mut clients: Vec<String> = Vec::new();
-    for node in cluster.lab.nodes().filter(|node| node.name() != primary) {
-        clients.push(DIALECT.client.replace(FLOATING_IP, &node.service_address()?));
-    }
-    let outage: Duration = time_to_first_write(&cluster, primary, &clients)?;
+    let survivors = cluster.lab.nodes().filter(|node| node.name() != primary);
+    let addresses: Vec<String> = survivors.map(|node| node.service_address()).collect::<Result<_>>()?;
+    let outage: Duration = time_to_first_write(&cluster, primary, &[&addresses[0], &addresses[1]])?;
     cluster.finish(writer)?;
     Ok(outage)
 }
