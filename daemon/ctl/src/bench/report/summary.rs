@@ -37,6 +37,8 @@ pub(in crate::bench) struct Conclusion {
     pub(in crate::bench) detection_ms: Latency,
     /// The slowest detection less the timeout. It is negative if all came earlier.
     pub(in crate::bench) excess_ms: f64,
+    /// The part of that by which the detector waits longer on purpose.
+    pub(in crate::bench) margin_ms: f64,
     /// Of a floating IP.
     pub(in crate::bench) expected_outage_ms: Option<f64>,
     /// That is the median at a client, and not calculated.
@@ -59,6 +61,7 @@ impl Conclusion {
             timeout_ms,
             detection_ms,
             excess_ms: ((detection_ms.max - timeout_ms) * 1000.0).round() / 1000.0,
+            margin_ms: rule.margin_ns() as f64 / 1e6,
             expected_outage_ms: outage_measured.then(|| Latency::of_ms(series.outage_ms.iter().copied()).p50),
             outage_measured,
             missed: series.missed,
@@ -143,6 +146,7 @@ impl Summary {
             timeout_ms,
             detection_ms,
             excess_ms,
+            margin_ms,
             expected_outage_ms,
             outage_measured,
             missed,
@@ -150,8 +154,13 @@ impl Summary {
         let series: &Series = &self.series[0];
         let interval: String =
             series.interval_ms.map(|ms| format!("; a heartbeat every {ms} ms")).unwrap_or_default();
+        let margin: String = if margin_ms > 0.0 && excess_ms > 0.0 {
+            format!("; the detector's margin is {margin_ms:.2} ms")
+        } else {
+            String::new()
+        };
         let excess: String = format!(
-            "{:.2} ms {} the timeout",
+            "{:.2} ms {} the timeout{margin}",
             excess_ms.abs(),
             if excess_ms < 0.0 { "below" } else { "over" }
         );
