@@ -19,6 +19,8 @@ use crate::{
     support::expect::all_up,
 };
 
+const SHELL_FUNCTIONS: &str = "/usr/lib/ocf/lib/heartbeat/ocf-shellfuncs";
+
 #[derive(Clone, Copy)]
 pub(super) enum Engine {
     /// At profile `lan`.
@@ -54,7 +56,9 @@ impl Engine {
             cluster.apply(&format!("{desired}\n[[fence_device]]\nname = 'power'\nagent = {agent:?}\n"))?;
             return Ok(cluster);
         };
+        let functions: PathBuf = write_shell_functions(&cluster)?;
         for node in NODES {
+            cluster.shell(node, true, &format!("mount --bind {functions:?} {SHELL_FUNCTIONS}"))?;
             cluster.shell(node, true, &format!("mount --bind {agent:?} /usr/sbin/{}", cib::FENCE_AGENT))?;
         }
         if token_ms.is_some() {
@@ -78,6 +82,15 @@ impl Engine {
         };
         Ok(LabSpec { corosync: Some(corosync), ..ctx.spec() })
     }
+}
+
+/// After `-p`, the `crm_attribute` of Pacemaker 2.1.5 takes the score `-INFINITY` for options, and pgsql cannot start. So the agents'
+/// function names the attribute itself.
+fn write_shell_functions(cluster: &Cluster) -> Result<PathBuf> {
+    let path: PathBuf = cluster.lab.dir().join("ocf-shellfuncs");
+    let by_name: &str = "crm_attribute -l reboot -n master-${OCF_RESOURCE_INSTANCE%%:*} $@";
+    fs::write(&path, fs::read_to_string(SHELL_FUNCTIONS)?.replace("crm_attribute -p $@", by_name))?;
+    Ok(path)
 }
 
 fn write_slow_agent(cluster: &Cluster) -> Result<PathBuf> {
