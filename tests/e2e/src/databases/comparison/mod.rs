@@ -161,7 +161,7 @@ pub(super) fn crashed_primary(ctx: &mut Ctx) -> Result<()> {
         println!("- Patroni: install patroni and etcd-server to compare with it");
         return Ok(());
     }
-    for (label, timing) in [("Patroni", patroni::DEFAULT), ("Patroni, ttl 4 s", patroni::TUNED)] {
+    for (label, timing) in [("Patroni", patroni::DEFAULT), ("Patroni, ttl 7 s", patroni::TUNED)] {
         let outages = (0..runs()).map(|_| patroni::crash_primary(ctx, timing));
         print_result(label, outages.collect::<Result<_>>()?);
     }

@@ -15,8 +15,8 @@ use crate::{
 };
 
 pub(super) const DEFAULT: &str = "ttl: 30, loop_wait: 10, retry_timeout: 10";
-/// Patroni asks for `ttl` ≥ `loop_wait` + 2 × `retry_timeout`, in whole seconds.
-pub(super) const TUNED: &str = "ttl: 4, loop_wait: 1, retry_timeout: 1";
+/// Patroni asks for `ttl` ≥ `loop_wait` + 2 × `retry_timeout`, in whole seconds. With a `retry_timeout` of 1 s, no standby took over in the lab.
+pub(super) const TUNED: &str = "ttl: 7, loop_wait: 1, retry_timeout: 3";
 
 const HOME: &str = "/var/lib/postgresql";
 
