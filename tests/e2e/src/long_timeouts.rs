@@ -34,7 +34,7 @@ fn start(ctx: &Ctx, count: u32, daemon_stall_ms: u32) -> Result<Lab> {
     ctx.running(spec)
 }
 
-/// The median of three outages. The client is no real-time thread, so a busy machine can lengthen one.
+/// The median of three outages, because a busy machine can lengthen one.
 fn outage_after(ctx: &Ctx, count: u32, signal: Signal) -> Result<Duration> {
     let lab = start(ctx, count, 20_000)?;
     let mut outages = Vec::new();

@@ -8,12 +8,14 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_lab::Node;
+use ringbeat_lab::{Node, sys::sched::enter_fifo};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 
 use super::expect::PATIENCE;
 
 const INTERVAL: Duration = Duration::from_millis(1);
+/// Above the load, so that a wait for a core is not taken for an outage, and below the daemons.
+const PRIORITY: i32 = 20;
 /// The longest silence that a loaded machine may cause without a fault.
 const GAP_MAX: Duration = Duration::from_millis(500);
 
@@ -44,6 +46,8 @@ impl Pinger {
         })??;
         let ((reply, replies), (stop, stopped)) = (mpsc::channel(), mpsc::channel());
         thread::spawn(move || {
+            // Where real-time priorities are refused, the daemons run without them too.
+            let _ = enter_fifo(PRIORITY);
             while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
                 let _ = socket.send_to(&[echo, 0, 0, 0, 0, 0, 0, 0], (address, 0));
                 while socket.recv(&mut [0; 8]).is_ok() {
