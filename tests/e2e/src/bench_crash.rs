@@ -138,10 +138,9 @@ fn measures(ctx: &mut Ctx) -> Result<()> {
             stages[0] > 90.0 && stages.is_sorted_by(|earlier, later| *earlier <= later + 1.0),
             "{report}"
         );
-        ensure!(
-            (longest_ms - lab_ms).abs() <= lab_ms / 10.0,
-            "the lab's client has seen {lab_ms} ms: {report}"
-        );
+        // The report says by how much its own prober's waits for a core may have lengthened the outage.
+        let allowed = lab_ms * 0.9..=lab_ms * 1.1 + figure("prober_stall_ms")?;
+        ensure!(allowed.contains(&longest_ms), "the lab's client has seen {lab_ms} ms: {report}");
         ensure!(report["probe"]["node"] != "n2" && report["probe"]["node"] != run["successor"], "{report}");
     }
     ctx.step("Ctrl-C keeps the result, and no tool takes the failures for faults");
