@@ -19,7 +19,6 @@ const FAILURES_MAX: usize = 2;
 /// Fences `peer` with the devices of this configuration, if the daemon waits for that.
 pub(super) fn fence_with(cluster: &Cluster<'_>, peer: &str, text: &str) -> Result<(), Failure> {
     let mut client = cluster.client()?;
-    let earlier = client.failover()?.fencings;
     match client
         .admin::<OperationReport>(&AdminAction::TryFenceDevices { configuration: Some(text.to_owned()) })
     {
@@ -27,6 +26,8 @@ pub(super) fn fence_with(cluster: &Cluster<'_>, peer: &str, text: &str) -> Resul
         Err(ClientError::Refused(_)) => return Ok(()),
         answer => drop(answer?),
     }
+    // Read after the change, because a device that fails at once may have failed several more times until then.
+    let earlier = client.failover()?.fencings;
     cluster
         .output
         .narrate(|_| format!("fencing {peer} with the changed devices; the change is stored after that\n"));
