@@ -256,10 +256,15 @@ fn shown(page: &str, text: &str) -> Vec<Shown> {
     let mut lines = (1..).zip(text.lines()).peekable();
     while let Some((number, line)) = lines.next() {
         let mut block = vec![(number, line)];
-        let kind = line.strip_prefix("```");
+        let kind = line.trim_start().strip_prefix("```");
         if let Some(kind) = kind {
             block.clear();
-            block.extend(lines.by_ref().take_while(|(_, line)| *line != "```"));
+            block.extend(lines.by_ref().take_while(|(_, line)| line.trim_start() != "```"));
+            // The tests of each page run these. The advice in their output is not the page's own command.
+            if kind == "console" {
+                owner = None;
+                continue;
+            }
             if kind == "text" {
                 let sample: Vec<&str> = block.iter().map(|(_, line)| *line).collect();
                 if let Some(owner) = owner.take() {
@@ -515,6 +520,13 @@ node: n2
     ringbeat completions SHELL
 
     a formula >= 1
+
+1. In a list:
+
+   ```console
+   n1# ringbeat doctor
+   help: run `ringbeat mon`
+   ```
 ";
 
     fn lines(page: &str) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! A section of a how-to page, whose code blocks a scenario runs.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use ringbeat_manual::ShownCommand;
 
 use crate::cluster::TestCluster;
 
@@ -23,38 +24,28 @@ impl PageSection {
 
     /// The blocks of one language, joined.
     pub(crate) fn blocks(&self, language: &str) -> String {
-        let start = format!("```{language}\n");
-        self.0.split(&start).skip(1).filter_map(|rest| rest.split("```").next()).collect()
+        ringbeat_manual::blocks(&self.0, language).concat()
     }
 
-    /// Each command with the machine in its prompt. A command includes its here-document.
-    pub(crate) fn commands(&self) -> Result<Vec<(String, String)>> {
-        let text = self.blocks("console");
-        let mut lines = text.lines();
-        let mut commands = Vec::new();
-        while let Some(line) = lines.next() {
-            let (machine, first) = line.split_once("# ").with_context(|| format!("no prompt: {line}"))?;
-            let mut command = vec![first];
-            if first.ends_with("<<EOF") {
-                command.extend(lines.by_ref().take_while(|line| *line != "EOF").chain(["EOF"]));
-            }
-            commands.push((machine.to_owned(), command.join("\n")));
-        }
+    pub(crate) fn commands(&self) -> Result<Vec<ShownCommand>> {
+        let commands: Vec<ShownCommand> = ringbeat_manual::commands(&self.0)?;
         ensure!(!commands.is_empty(), "the section has no commands");
         Ok(commands)
     }
 
-    /// Runs the commands, which all have to succeed.
+    /// Runs the commands, which all have to succeed, and to print what the page shows.
     pub(crate) fn follow(&self, cluster: &mut TestCluster) -> Result<()> {
-        for (machine, command) in self.commands()? {
-            match machine.as_str() {
-                "all" => cluster.run_all(&command),
-                "both" => cluster.run_on([1, 2], &command),
-                "n1" => cluster.run_on([1], &command),
-                "n2" => cluster.run_on([2], &command),
-                "client" => cluster.run_on([CLIENT], &command),
-                _ => bail!("unknown prompt: {machine}# {command}"),
+        for shown in self.commands()? {
+            let command: &str = &shown.script;
+            let printed: Vec<String> = match shown.machine.as_str() {
+                "all" => cluster.run_all(command),
+                "both" => cluster.run_on([1, 2], command),
+                "n1" => cluster.run_on([1], command),
+                "n2" => cluster.run_on([2], command),
+                "client" => cluster.run_on([CLIENT], command),
+                machine => bail!("unknown prompt: {machine}# {command}"),
             }?;
+            shown.check_output(&printed.join("\n"))?;
         }
         Ok(())
     }
@@ -69,8 +60,8 @@ mod tests {
         let page =
             "\n## A\n```console\nn1# cat <<EOF\nx# y\nEOF\nall# ls\n```\n## B\n```console\nls\n```\n## C\n";
         let commands = |heading| PageSection::find(page, heading)?.commands();
-        let wanted = [("n1".into(), "cat <<EOF\nx# y\nEOF".into()), ("all".into(), "ls".into())];
-        assert_eq!(commands("A").unwrap(), wanted);
+        let scripts: Vec<String> = commands("A").unwrap().into_iter().map(|shown| shown.script).collect();
+        assert_eq!(scripts, ["cat <<EOF\nx# y\nEOF", "ls"]);
         for heading in ["B", "C", "D"] {
             assert!(commands(heading).is_err(), "{heading}");
         }

@@ -148,8 +148,8 @@ impl Cluster {
     fn follow(&self, heading: &str, nodes: [&str; 3]) -> Result<()> {
         for step in self.page.steps(heading, nodes)? {
             let targets: Vec<&str> =
-                nodes.into_iter().filter(|node| [*node, "all"].contains(&step.node.as_str())).collect();
-            ensure!(!targets.is_empty(), "{heading}: no node {}", step.node);
+                nodes.into_iter().filter(|node| [*node, "all"].contains(&step.machine.as_str())).collect();
+            ensure!(!targets.is_empty(), "{heading}: no node {}", step.machine);
             match step.script.as_str() {
                 "reboot" => {
                     for node in &targets {
@@ -161,7 +161,11 @@ impl Cluster {
                 // The packages are installed, and lab nodes run no units.
                 script if script.starts_with("apt install ") || script.starts_with("systemctl disable ") => {}
                 script => {
-                    targets.iter().try_for_each(|node| self.shell(node, step.is_root, script).map(drop))?
+                    let mut printed = String::new();
+                    for node in &targets {
+                        printed += &self.shell(node, step.is_root, &format!("exec 2>&1\n{script}"))?;
+                    }
+                    step.check_output(&printed)?;
                 }
             }
         }

@@ -37,11 +37,13 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     let before = snapshot()?;
 
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE))?;
-    let lines =
-        page.lines().filter_map(|line| line.split_once("# ").filter(|(who, _)| ["n1", "all"].contains(who)));
     let lab = &cluster.lab;
     host_tools::install(lab)?;
-    for (who, line) in lines.filter(|it| !it.1.ends_with("/etc/default/ringbeat")) {
+    for shown in ringbeat_manual::commands(&page)? {
+        let (who, line) = (shown.machine.as_str(), shown.script.as_str());
+        if !["n1", "all"].contains(&who) || line.ends_with("/etc/default/ringbeat") {
+            continue;
+        }
         if line.contains("cluster takeover") {
             ctx.step("Pacemaker's configuration changes during the trial");
             let policy = "crm_attribute --name no-quorum-policy";
@@ -65,10 +67,9 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
             })?;
         }
         for node in if who == "all" { &NODES } else { &NODES[..1] } {
-            ctx.step(&format!(
-                "{node}# {line}\n{}",
-                shell(&cluster, node, &line.replace("enable --now", "start"))?
-            ));
+            let printed: String = shell(&cluster, node, &line.replace("enable --now", "start"))?;
+            ctx.step(&format!("{node}# {line}\n{printed}"));
+            shown.check_output(&printed)?;
         }
     }
     ensure!(wait_running(&cluster, &NODES)? == holder, "the group has left {holder}");

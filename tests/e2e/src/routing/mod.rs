@@ -96,12 +96,17 @@ fn follow(
     mut start: impl FnMut(&str) -> Result<()>,
 ) -> Result<String> {
     let mut text = String::new();
-    for step in page.steps(heading, NODES)?.iter().filter(|it| ["all", node.name()].contains(&&*it.node)) {
+    let steps = page.steps(heading, NODES)?;
+    for step in steps.iter().filter(|step| ["all", node.name()].contains(&step.machine.as_str())) {
         match step.script.split(' ').collect::<Vec<_>>()[..] {
             ["apt", "install", ..] | ["systemctl", "enable", _] => {}
             ["systemctl", "enable", "--now", ref units @ ..] => units.iter().try_for_each(|it| start(it))?,
             ["systemctl", .., unit] => start(unit)?,
-            _ => text += &output(node, &step.script)?,
+            _ => {
+                let printed: String = output(node, &format!("exec 2>&1\n{}", step.script))?;
+                step.check_output(&printed)?;
+                text += &printed;
+            }
         }
     }
     Ok(text)

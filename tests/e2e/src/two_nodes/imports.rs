@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_lab::{
     Cut, Lab, LabSpec, Links, Node, ProcessId, StartOptions, bench::prober::Prober, web::ADDRESS,
 };
+use ringbeat_manual::ShownCommand;
 
 use crate::{
     Broken, Ctx, Skip,
@@ -92,18 +93,19 @@ impl Migration {
 
     /// Runs a section's commands on the nodes that their prompts name.
     fn follow(&self, heading: &str) -> Result<()> {
-        for line in self.block(heading, "console")?.lines() {
-            let (prompt, script) = line.split_once("# ").context("a line without a prompt")?;
-            for node in self.lab.nodes().filter(|node| ["all", node.name()].contains(&prompt)) {
-                self.command(&node, script)?;
+        let block: String = format!("```console\n{}```", self.block(heading, "console")?);
+        for shown in ringbeat_manual::commands(&block)? {
+            for node in self.lab.nodes().filter(|node| ["all", node.name()].contains(&shown.machine.as_str()))
+            {
+                self.command(&node, &shown)?;
             }
         }
         Ok(())
     }
 
     /// The nodes have neither systemd nor sshd.
-    fn command(&self, node: &Node<'_>, line: &str) -> Result<()> {
-        let script = match line.split(' ').collect::<Vec<_>>()[..] {
+    fn command(&self, node: &Node<'_>, shown: &ShownCommand) -> Result<()> {
+        let script = match shown.script.split(' ').collect::<Vec<_>>()[..] {
             ["systemctl", "enable", "--now", "ringbeatd"] => {
                 self.run(node.name(), "grep -x START=yes default")?;
                 node.start(&StartOptions::default())?;
@@ -116,7 +118,7 @@ impl Migration {
                 let peer = target.strip_suffix(":/etc/ringbeat/").context("an unknown target of scp")?;
                 format!("cp -p {file} {}", self.lab.node(peer)?.etc().display())
             }
-            _ => line.to_owned(),
+            _ => return shown.check_output(&self.run(node.name(), &shown.script)?),
         };
         self.run(node.name(), &script).map(drop)
     }

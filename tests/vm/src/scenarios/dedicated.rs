@@ -12,13 +12,11 @@ const QUALIFY: &str = "ringbeat cluster qualify --duration 3s";
 const CONFIG: &str = "/etc/ringbeat/ringbeat.toml";
 const CARRIER_LOSSES: &str = "cat /sys/class/net/eno?/carrier_down_count";
 
-/// Runs the page's first command with this beginning on n1. It must succeed, and print `words`, as it does on the page.
-fn follow(cluster: &mut TestCluster, start: &str, words: &str) -> Result<()> {
-    let command: Option<&str> =
-        PAGE.lines().filter_map(|line| line.strip_prefix("n1# ")).find(|line| line.starts_with(start));
-    let said: String = cluster.run(1, command.with_context(|| format!("the page has no `{start}`"))?)?;
-    ensure!(said.contains(words) && PAGE.contains(words), "the output or the page lacks {words:?}:\n{said}");
-    Ok(())
+/// Runs the page's first command with this beginning on n1. It must succeed, and print what the page shows.
+fn follow(cluster: &mut TestCluster, start: &str) -> Result<()> {
+    let found = ringbeat_manual::commands(PAGE)?.into_iter().find(|shown| shown.script.starts_with(start));
+    let shown = found.with_context(|| format!("the page has no `{start}`"))?;
+    shown.check_output(&cluster.run(1, &shown.script)?)
 }
 
 fn both_links_work(cluster: &mut TestCluster) -> Result<()> {
@@ -30,15 +28,15 @@ pub(super) fn set_up(cluster: &mut TestCluster) -> Result<()> {
     const AFFINITY: &str = "grep Cpus_allowed_list /proc/$(systemctl show --value -p MainPID pinned)/status";
     cluster.run(1, "systemd-run --unit pinned taskset -c 1 sleep infinity")?;
     package::install(cluster)?;
-    follow(cluster, "ringbeat cluster setup", "link 1: unused ports on a switch")?;
-    follow(cluster, "ringbeat cluster qualify", "The links are qualified")?;
+    follow(cluster, "ringbeat cluster setup")?;
+    follow(cluster, "ringbeat cluster qualify")?;
     let affinity: String = cluster.run(1, AFFINITY)?;
     ensure!(affinity.trim_end().ends_with("\t1"), "the daemon's start has unpinned a service: {affinity}");
     both_links_work(cluster)
 }
 
 pub(super) fn trace(cluster: &mut TestCluster) -> Result<()> {
-    follow(cluster, "ringbeat trace", "accepted  round trip")?;
+    follow(cluster, "ringbeat trace")?;
     cluster.run(1, "{ runuser -u nobody -- ringbeat trace -c 1 2>&1 || :; } | grep 'needs root'").map(drop)
 }
 

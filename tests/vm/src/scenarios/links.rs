@@ -195,14 +195,14 @@ pub(super) fn tunnel(cluster: &mut TestCluster) -> Result<()> {
 pub(super) fn realtime_kernel(cluster: &mut TestCluster) -> Result<()> {
     const NODE: usize = 3;
     // Before the reboot, because the PREEMPT_RT kernel is much slower under emulation.
-    cluster.run_all(tutorial::command("systemctl disable")?)?;
-    cluster.run_all(tutorial::command("hostname")?)?;
+    cluster.run_all(&tutorial::command("systemctl disable")?)?;
+    cluster.run_all(&tutorial::command("hostname")?)?;
     cluster.reboot_into(NODE, REALTIME_KERNEL)?;
     cluster.wait_for_members()?;
     let summary = "uname -r; ringbeat link 0 | awk '$1 == \"link\"' | tr -s ' '";
     cluster.run(NODE, summary)?.lines().for_each(|line| println!("      n{NODE}: {line}"));
-    cluster.run(1, tutorial::command("ringbeat resource add ip")?)?;
-    cluster.run(1, tutorial::command("ringbeat resource add nginx")?)?;
+    cluster.run(1, &tutorial::command("ringbeat resource add ip")?)?;
+    cluster.run(1, &tutorial::command("ringbeat resource add nginx")?)?;
     cluster.run(1, &format!("ringbeat resource move web n{NODE} --wait"))?;
     let holder = cluster.wait_until_idle()?;
     ensure!(holder == NODE, "the page comes from n{holder}");

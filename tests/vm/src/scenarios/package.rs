@@ -54,7 +54,7 @@ pub(super) fn setup_again(cluster: &mut TestCluster) -> Result<()> {
         anyhow::Ok((cluster.wait_until_idle()?, cluster.daemon_pids()?, cluster.run_all(FILES)?))
     };
     let before = state(cluster)?;
-    cluster.run(1, tutorial::command("ringbeat cluster setup")?)?;
+    cluster.run(1, &tutorial::command("ringbeat cluster setup")?)?;
     let after = state(cluster)?;
     ensure!(before == after, "holder, daemons and files were\n{before:?}\nand are now\n{after:?}");
     Ok(())

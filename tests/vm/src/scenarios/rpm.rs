@@ -48,7 +48,7 @@ pub(super) fn add_files(home_archive: &Path, package: &Path, scratch: &Path) -> 
 pub(super) fn install(cluster: &mut TestCluster) -> Result<()> {
     cluster.run_all(INSTALL)?;
     for start in ["ringbeat cluster setup", "ringbeat resource add ip", "ringbeat resource add nginx"] {
-        cluster.run(1, tutorial::command(start)?)?;
+        cluster.run(1, &tutorial::command(start)?)?;
     }
     cluster.run_all(IS_SET_TO_START)?;
     cluster.wait_until_idle().map(drop)

@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn the_page_names_the_shared_disk() {
         let section = section().unwrap();
-        assert!(section.commands().unwrap().iter().any(|(_, command)| command.contains("/dev/vdd")));
+        assert!(section.commands().unwrap().iter().any(|shown| shown.script.contains("/dev/vdd")));
         assert!(section.blocks("toml").contains("/dev/vdd"));
     }
 }

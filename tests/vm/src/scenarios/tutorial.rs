@@ -1,6 +1,7 @@
 //! Follows docs/tutorial.md: runs each command of its `console` blocks on the machine that the prompt names.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
+use ringbeat_manual::ShownCommand;
 
 use super::links;
 use crate::cluster::{TestCluster, page_author};
@@ -21,51 +22,48 @@ enum PromptTarget {
 }
 
 const PROMPTS: [(&str, PromptTarget); 4] = [
-    ("all# ", PromptTarget::All),
-    ("n1# ", PromptTarget::First),
-    ("holder# ", PromptTarget::Holder),
-    ("client$ ", PromptTarget::Client),
+    ("all", PromptTarget::All),
+    ("n1", PromptTarget::First),
+    ("holder", PromptTarget::Holder),
+    ("client", PromptTarget::Client),
 ];
 
-/// The commands of a page. Other lines of a block are sample output.
-fn commands(page: &str) -> Result<Vec<(PromptTarget, &str)>> {
+/// The commands of a page, each with the machines that run it.
+fn commands(page: &str) -> Result<Vec<(PromptTarget, ShownCommand)>> {
+    for kind in page.lines().filter_map(|line| line.strip_prefix("```")) {
+        ensure!(
+            ["console", ""].contains(&kind),
+            "the tutorial has a block of kind `{kind}`, which would not be run"
+        );
+    }
     let mut found = Vec::new();
-    let mut lines = page.lines();
-    while let Some(line) = lines.next() {
-        let Some(kind) = line.strip_prefix("```") else { continue };
-        ensure!(kind == "console", "the tutorial has a block of kind `{kind}`, which would not be run");
-        for (index, line) in lines.by_ref().take_while(|line| *line != "```").enumerate() {
-            let command =
-                PROMPTS.iter().find_map(|(prompt, target)| Some((*target, line.strip_prefix(prompt)?)));
-            let has_prompt = line.split(' ').next().is_some_and(|word| word.ends_with(['#', '$']));
-            match command {
-                Some(command) => found.push(command),
-                None if index == 0 || has_prompt => bail!("unknown prompt in the tutorial: {line}"),
-                None => {}
-            }
-        }
+    for shown in ringbeat_manual::commands(page)? {
+        let prompt = PROMPTS.iter().find(|(machine, _)| *machine == shown.machine);
+        let (_, target) =
+            prompt.with_context(|| format!("unknown prompt in the tutorial: {}", shown.machine))?;
+        found.push((*target, shown));
     }
     Ok(found)
 }
 
 /// The tutorial's first command that starts with these words.
-pub(super) fn command(start: &str) -> Result<&'static str> {
-    let found = commands(PAGE)?.into_iter().find(|(_, command)| command.starts_with(start));
-    Ok(found.with_context(|| format!("the tutorial has no command `{start}`"))?.1)
+pub(super) fn command(start: &str) -> Result<String> {
+    let found = commands(PAGE)?.into_iter().find(|(_, shown)| shown.script.starts_with(start));
+    Ok(found.with_context(|| format!("the tutorial has no command `{start}`"))?.1.script)
 }
 
 /// Runs the page, and checks that the page came from another node after the holder was powered off.
 pub(super) fn follow(cluster: &mut TestCluster) -> Result<()> {
     let (mut holder, mut killed, mut failed_over) = (None, None, false);
-    for (target, command) in commands(PAGE)? {
-        let prompt = PROMPTS.iter().find(|(_, known)| *known == target).map_or("", |(prompt, _)| prompt);
-        println!("      {prompt}{command}");
+    for (target, shown) in commands(PAGE)? {
+        let command: &str = &shown.script;
+        println!("      {}: {command}", shown.machine);
         match target {
             PromptTarget::All => {
                 cluster.power_on()?;
-                cluster.run_all(command)?;
+                shown.check_output(&cluster.run_all(command)?.join("\n"))?;
             }
-            PromptTarget::First => drop(cluster.run(1, command)?),
+            PromptTarget::First => shown.check_output(&cluster.run(1, command)?)?,
             PromptTarget::Holder => {
                 let node = holder.context("the tutorial names the holder before it has fetched the page")?;
                 cluster.guest(node).power_off_by(command)?;
@@ -103,10 +101,8 @@ mod tests {
 
     #[test]
     fn a_command_that_would_not_be_run_is_refused() {
-        assert_eq!(
-            commands("```console\nn1# a 'b'\noutput\n```\n").unwrap(),
-            [(PromptTarget::First, "a 'b'")]
-        );
+        let found = commands("```console\nn1# a 'b'\noutput\n```\n").unwrap();
+        assert!(matches!(&found[..], [(PromptTarget::First, shown)] if shown.script == "a 'b'"));
         for page in ["```sh\nls\n```", "```console\nls\n```", "```console\nn1# ls\nn4# ls\n```"] {
             assert!(commands(page).is_err(), "{page}");
         }
