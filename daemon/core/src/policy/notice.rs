@@ -4,12 +4,14 @@
 //! are told again; a round begins after the one before it. What was done before, and was not told to all, makes a round
 //! without a change: a view may end between the two.
 //!
-//! The fencing of a node stands for the demotion and the stop of its instances, and is notified afterwards only.
+//! The fencing of a node stands for the demotion and the stop of its instances, and is notified afterwards only. So is the demotion of
+//! a lost primary that needs no fencing.
 
 use super::board::{Board, HostId, Shape, UnitId};
-use super::desired::{Action, Role};
+use super::desired::{Action, Fence, Role};
 use super::graph::StepId;
 use super::plan::Task;
+use super::status::NodeState;
 use super::steps::Drawing;
 
 /// The rounds, in their order.
@@ -50,6 +52,12 @@ impl Drawing<'_, '_> {
         let has_fencing = rounds.iter().flat_map(|(_, steps)| steps).any(|step| self.is_fence(*step));
         let is_promotion_untold = rounds[3].1.is_empty() && self.is_untold(singles, Action::Promote);
         let has_demotions = !rounds[0].1.is_empty();
+        let has_promotions: bool = !rounds[3].1.is_empty();
+        if has_promotions && self.has_lost_primary(singles) && !self.is_untold(singles, Action::Demote) {
+            // pgsql's replicas publish their WAL positions at this notification, and compare them before the promotion.
+            let listeners = self.listeners(singles, Action::Stop, false);
+            last = self.tell(listeners, Task::NotifyAfter(Action::Demote), last);
+        }
         for (action, mut steps) in rounds.into_iter().filter(|(_, steps)| !steps.is_empty()) {
             let told =
                 self.tell(self.listeners(singles, action, true), Task::NotifyBefore(action), Vec::new());
@@ -107,6 +115,18 @@ impl Drawing<'_, '_> {
         }
         let listeners = self.listeners(singles, Action::Stop, false);
         self.tell(listeners, Task::NotifyAfter(Action::Demote), [last, &fences[..]].concat())
+    }
+
+    /// The clone's only primary was on a lost node, and is replaced without a demotion or a fencing.
+    fn has_lost_primary(&self, singles: &[UnitId]) -> bool {
+        let board = self.board;
+        let units = || singles.iter().map(|single| &board.units[*single]);
+        let has_primary: bool = units().any(|unit| unit.role == Role::Promoted);
+        let unfenced = units().filter(|unit| unit.fence != Fence::Required).filter_map(|unit| unit.resource);
+        let was_lost: bool = unfenced.flat_map(|resource| &board.records[resource]).any(|record| {
+            record.instance.role == Role::Promoted && board.hosts[record.host].state == NodeState::Unclean
+        });
+        was_lost && !has_primary
     }
 
     fn is_fence(&self, step: StepId) -> bool {

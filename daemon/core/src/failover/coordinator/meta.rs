@@ -135,8 +135,15 @@ fn lists(clone: &CloneOf, members: &[String], plan: &Plan, status: &Status) -> M
     let runs = |it: &&Instance| {
         members.contains(&it.resource) && (it.role.is_active() || it.untold == Some(Action::Stop))
     };
+    // Unless it is a primary whose loss the plan notifies, because no other instance is demoted.
+    let is_present_primary = |instance: &Instance| {
+        let is_primary: bool = instance.role == Role::Promoted || instance.untold == Some(Action::Demote);
+        is_primary && (is_here(&instance.node) || is_fenced(&instance.node))
+    };
+    let is_loss_notified: bool = steps().any(|step| step.task == Task::NotifyAfter(Action::Demote))
+        && !status.instances.iter().filter(runs).any(is_present_primary);
     for instance in status.instances.iter().filter(runs) {
-        let is_fenced = is_fenced(&instance.node);
+        let is_fenced = is_fenced(&instance.node) || is_loss_notified && instance.role == Role::Promoted;
         if !is_fenced && !is_here(&instance.node) {
             continue;
         }

@@ -286,6 +286,38 @@ fn the_fencing_of_a_primary_is_notified_as_a_demotion_and_a_stop() {
     assert_eq!(tasks, expected);
 }
 
+/// pgsql's replicas publish their WAL positions in that notification, and one that is ahead of the new primary bans itself.
+#[test]
+fn the_loss_of_a_primary_that_needs_no_fencing_is_notified_as_a_demotion() {
+    let mut cluster = Cluster::new(3, &format!("{DUMMY}\nmeta = {{ fence = \"none\" }}\n{CLONE}"));
+    cluster.run();
+    cluster.feed(0, score("10"));
+    cluster.feed(1, score("5"));
+    cluster.turn();
+    cluster.run();
+    cluster.view(0b110);
+    let demoted = Task::NotifyAfter(Action::Demote);
+    let (_, notice) = cluster.acts.iter().find(|(_, act)| act.task == demoted).unwrap().clone();
+    for (list, nodes) in [("demote", "n0"), ("stop", "n0"), ("master", "n0"), ("slave", "n1 n2")] {
+        assert_eq!(notice.meta[&format!("notify_{list}_uname")], nodes, "{list}");
+    }
+    for slot in [1, 2] {
+        cluster.feed(slot, Input::Attribute { name: "baseline".to_string(), value: Some("42".to_string()) });
+        cluster.answer(demoted, Ended::Well);
+    }
+    let begun = cluster.run();
+    assert_eq!(told(&begun, demoted), [1, 2], "once each");
+    assert_eq!(told(&begun, Task::NotifyBefore(Action::Promote)), [1, 2]);
+    assert_eq!(told(&begun, Task::Promote), [1]);
+
+    // The lost node's record stays, and a later switch-over does not name it.
+    cluster.feed(2, score("20"));
+    cluster.turn();
+    let demoting = Task::NotifyBefore(Action::Demote);
+    let (_, notice) = cluster.acts.iter().find(|(_, act)| act.task == demoting).unwrap();
+    assert_eq!(notice.meta["notify_demote_uname"], "n1");
+}
+
 /// Its start shows no primary, so an instance that missed the notification would follow none.
 #[test]
 fn an_instance_that_starts_during_a_promotion_is_notified_afterwards() {
