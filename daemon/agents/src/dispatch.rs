@@ -551,6 +551,14 @@ impl Desk {
             let told = agent::ocf::reason(&outcome.errors).map(str::to_owned);
             outcome.reason = told.unwrap_or_else(|| agent::last_line(&outcome.errors, &outcome.output));
         }
+        // The error of a fence device is shown without an exit status beside it.
+        let is_fence_failure: bool = matches!(order.agent, Agent::Fence(_)) && outcome.code == Code::Generic;
+        if is_fence_failure
+            && outcome.reason.is_empty()
+            && let Some(status) = outcome.exit_status
+        {
+            outcome.reason = format!("the agent exited with status {status}, and gave no reason");
+        }
         outcome
     }
 

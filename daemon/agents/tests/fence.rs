@@ -19,6 +19,13 @@ fn order(stand: &Stand, action: Action, agent: &str, options: &[(&str, &str)]) -
 }
 
 #[test]
+fn a_failure_without_a_message_has_its_exit_status_as_the_reason() {
+    let Some(stand) = stand() else { return };
+    let outcome = stand.run(order(&stand, Action::Off, ODD, &[("does", "fail")]));
+    assert_eq!(outcome.reason, "the agent exited with status 1, and gave no reason");
+}
+
+#[test]
 #[ignore = "needs the packages of `cargo xtask test --all`"]
 fn debians_agents_are_understood() {
     if !Path::new("/usr/sbin/fence_dummy").exists() {
