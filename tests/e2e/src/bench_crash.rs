@@ -148,7 +148,7 @@ fn measures(ctx: &mut Ctx) -> Result<()> {
     shell(&n1, "pkill -INT -x ringbeat")?;
     let text = finish(command, 0)?;
     ensure!(
-        text.contains("Interrupted") && text.contains("1 real failures of n2") && text.contains("veth"),
+        text.contains("Interrupted") && text.contains("1 real failure of n2") && text.contains("veth"),
         "{text}"
     );
     ensure!(output(&n1, "cat /run/runs.csv")?.lines().count() == 2);

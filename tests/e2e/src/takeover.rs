@@ -79,7 +79,7 @@ fn without_a_ring(ctx: &mut Ctx) -> Result<()> {
     ensure!(count(&n2, &ADDRESSES)? == 0, "the successor has the addresses without hot_standby");
     // `why` sends ordered messages, which the rule below would block.
     wait("n3 names the successor", || {
-        Ok(output(&n3, "ringbeat why four")?.contains("n2 has prepared the takeover of four."))
+        Ok(output(&n3, "ringbeat why four")?.contains("n2 has prepared the failover of four."))
     })?;
     // The token of three nodes never goes from n3 to n2, and that of the two survivors must.
     let senders = [n3.address(0)?, n3.address(1)?].join(", ");
@@ -100,7 +100,7 @@ fn without_a_ring(ctx: &mut Ctx) -> Result<()> {
         Ok(runs_on(&n3, "six")?.contains(&"n2".to_owned()) && report(&n3)?.0.standing == "idle")
     })?;
     ensure!(count(&n2, &ADDRESSES)? == 2 && count(&n3, &ADDRESSES)? == 0);
-    ensure!(events(&n3)?.contains("n1 is lost; the takeover was prepared"), "{}", events(&n3)?);
+    ensure!(events(&n3)?.contains("n1 is lost; the failover was prepared"), "{}", events(&n3)?);
     lab.down()
 }
 
@@ -146,7 +146,7 @@ fn hot_standby(ctx: &mut Ctx) -> Result<()> {
     lab.crash("n1")?;
     all_answer(&lab)?;
     wait("n3 has the route", || has_route(&n3))?;
-    wait("the start is logged", || Ok(events(&n2)?.contains("the takeover was prepared")))?;
+    wait("the start is logged", || Ok(events(&n2)?.contains("the failover was prepared")))?;
     apply(&n2, "cluster = { stonith_enabled = false }")?;
     wait("the addresses are gone", || Ok(count(&n2, &ADDRESSES)? + count(&n3, &ADDRESSES)? == 0))?;
     lab.down()

@@ -115,7 +115,7 @@ impl<'a> Forecaster<'a> {
         let mut reports = self.facts.host_faults.iter().filter(|(node, _)| *node != lost);
         reports.find_map(|(node, faults)| {
             let peer: &String = faults.network.ring_unreachable.iter().find(|peer| *peer != lost)?;
-            Some(format!("the takeover needs the ring, and {peer} does not answer {node} on its port"))
+            Some(format!("the failover needs the ring, and {peer} does not answer {node} on its port"))
         })
     }
 

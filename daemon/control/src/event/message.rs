@@ -141,7 +141,7 @@ impl Display for Message<'_> {
             Event::QuorumGained { votes, expected, needed, needs_fencing, .. } => {
                 write!(f, "quorum gained: {votes} of {expected} votes, {needed} needed")?;
                 if *needs_fencing {
-                    f.write_str("; no majority, so a takeover needs fencing")
+                    f.write_str("; no majority, so a failover needs fencing")
                 } else {
                     Ok(())
                 }

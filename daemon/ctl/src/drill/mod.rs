@@ -35,7 +35,7 @@ pub(crate) struct DrillOptions {
     /// Resources, groups or promotable clones [default: all; none with --fence].
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// Move only to this standby; repeatable.
+    /// Move only to this node; repeatable.
     #[arg(long, value_name = "NODE")]
     to: Vec<String>,
     /// Empty this node and fence it; repeatable.
@@ -232,7 +232,7 @@ impl DrillReport {
         let lines: String = self.steps.iter().map(|it| one_line(&(line(it) + &others(it))) + "\n").collect();
         let fences = self.steps.iter().any(|it| it.resource.is_none());
         match lines.is_empty() {
-            true => "No resource runs on just one node and has a standby.\n".to_owned(),
+            true => "No resource runs on just one node and can move to another.\n".to_owned(),
             false if fences => {
                 format!("The steps:\n{lines}A device that is wired wrongly resets another machine.\n")
             }

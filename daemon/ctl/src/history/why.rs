@@ -52,7 +52,7 @@ struct Answer<'a> {
     /// What the asked node cannot know.
     #[serde(skip_serializing_if = "Option::is_none")]
     caveat: Option<String>,
-    /// The node that has prepared the takeover of this floating IP.
+    /// The node that has prepared the failover of this floating IP.
     #[serde(skip_serializing_if = "Option::is_none")]
     successor: Option<String>,
 }
@@ -187,7 +187,7 @@ fn render(answer: &Answer<'_>, timelines: usize, screen: Screen) -> String {
         let _ = writeln!(text, "  {}  {summary}; cause: {cause}", time(change));
     }
     if let Some(successor) = &answer.successor {
-        let _ = writeln!(text, "{} has prepared the takeover of {name}.", printable(successor));
+        let _ = writeln!(text, "{} has prepared the failover of {name}.", printable(successor));
     }
     text + &format!("{source}\n")
 }

@@ -135,7 +135,8 @@ pub(crate) fn remark(resource: &ResourceSnapshot) -> String {
         (Some(next), Some(node)) => format!("{node}: {next}; {}", instance.reason),
         _ => instance.reason.clone(),
     }));
-    parts.retain(|part| !part.is_empty());
+    let repeats_flag = |part: &str| resource.unmanaged && part == "it is not managed";
+    parts.retain(|part| !part.is_empty() && !repeats_flag(part));
     parts.join(", ")
 }
 

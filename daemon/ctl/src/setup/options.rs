@@ -59,7 +59,7 @@ pub(crate) enum ClusterVerb {
     ///
     /// Acts on all nodes through ssh. Resources keep running where they are. If a step fails, the engine that had them keeps them.
     Takeover(super::takeover::TakeoverOptions),
-    /// Move each resource to each standby and back (interrupts the service).
+    /// Move each resource to each other node and back (interrupts the service).
     ///
     /// Reports each outage, or the step that failed. The cluster moves the resources back even if the command is killed.
     /// Exits with 5 if a step has failed, or none was possible.

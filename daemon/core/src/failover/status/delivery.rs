@@ -225,7 +225,7 @@ impl ClusterStatus {
         for (resource, holder) in starts {
             let holder = context.config.peers.get(&holder).map_or("its node", |peer| &peer.name);
             let (key, reason) =
-                (Some(Key::of(&resource)), format!("{holder} is lost; the takeover was prepared"));
+                (Some(Key::of(&resource)), format!("{holder} is lost; the failover was prepared"));
             let told = Told::Ordered { slot, task: Task::Start, key, target: None, reason };
             self.events.push_back(StatusEvent::Told(told));
         }

@@ -241,7 +241,7 @@ impl Resources {
                 return host.forget(address);
             }
             AddressEvent::Failed(why) if is_standby => {
-                tracing::warn!(%address, why, "cannot keep a floating IP on standby; a takeover will add it");
+                tracing::warn!(%address, why, "cannot keep a floating IP on standby; a failover will add it");
                 self.standby.remove(address);
                 return table.remove(address, host);
             }

@@ -120,7 +120,7 @@ fn figures(runs: &[RunStages]) -> String {
     if samples_ms.is_empty() {
         return "the first failure is under way".to_owned();
     }
-    format!("{} real failures: {name} {}", runs.len(), Latency::of_ms(samples_ms).short_text())
+    format!("{}: {name} {}", report::failure_count(runs.len()), Latency::of_ms(samples_ms).short_text())
 }
 
 /// Adds one run, or returns an error. After an error no further failure should follow, even if this one was measured.

@@ -105,13 +105,13 @@ impl CrashReport {
              services for {silence_ms} ms, and the cluster moved {resource}. {client} Links kept their carrier, and fencing was held \
              off, so the figures are not those of a resource that needs it."
         );
-        let subtitle: String = format!("{} real failures of {node}, {}", self.runs.len(), self.time);
+        let subtitle: String = format!("{} of {node}, {}", failure_count(self.runs.len()), self.time);
         let mut document: Document =
             self.summary.document(format!("Failover of cluster {cluster}"), subtitle, method, earlier);
         document.grids.insert(0, self.stage_table());
         if let count @ 1.. = self.summary.conclusion.missed {
             let note: String = format!(
-                "In {count} of {} runs the takeover did not end within the silence, and the figures leave that out. \
+                "In {count} of {} runs the failover did not end within the silence, and the figures leave that out. \
                  Give a longer --silence, or see `ringbeat why {resource}`.",
                 self.runs.len()
             );
@@ -167,6 +167,10 @@ impl CrashReport {
         }
         grid
     }
+}
+
+pub(super) fn failure_count(runs: usize) -> String {
+    if runs == 1 { "1 real failure".to_owned() } else { format!("{runs} real failures") }
 }
 
 #[cfg(test)]
@@ -225,7 +229,7 @@ mod tests {
         assert!(!report.has_passed() && report.document(Vec::new()).notes[0].starts_with("In 1 of 2 runs"));
         let saved = Series::parse(&serde_json::to_string(&report).unwrap(), "earlier").unwrap();
         let text = report.document(saved).markdown();
-        assert!(text.find("Missed takeovers").unwrap() < text.find("Outage to expect").unwrap(), "{text}");
+        assert!(text.find("Missed failovers").unwrap() < text.find("Outage to expect").unwrap(), "{text}");
         assert_eq!(text.matches("2, 1 missed").count(), 2, "{text}");
     }
 

@@ -17,7 +17,7 @@ pub(in crate::bench) struct Series {
     pub(in crate::bench) outage_ms: Vec<f64>,
     /// All real failures, also those without a figure; 0 if each has one.
     pub(in crate::bench) runs: usize,
-    /// Those after which the takeover did not end in time. They have no outage.
+    /// Those after which the failover did not end in time. They have no outage.
     pub(in crate::bench) missed: usize,
 }
 

@@ -175,7 +175,7 @@ impl Summary {
         let mut headlines: Vec<Headline> = Vec::new();
         if missed != 0 {
             headlines.push(Headline {
-                label: "Missed takeovers",
+                label: "Missed failovers",
                 value: format!("{missed} of {}", series.runs()),
                 remark: "not within the silence; the outage below leaves them out".to_owned(),
             });

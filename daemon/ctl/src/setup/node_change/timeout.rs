@@ -133,7 +133,8 @@ fn plan_text(
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
     text += &format!("will write ringbeat.toml and reload ringbeatd on {}\n", names.join(", "));
     if is_shorter {
-        text += "note: any stall longer than the timeout moves resources; `ringbeat tune` shows whether it fits\n";
+        text +=
+            "note: a stall of about the timeout can move resources; `ringbeat tune` shows whether it fits\n";
     }
     text + "\n"
 }
