@@ -46,9 +46,12 @@ pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>
         Request::Status => Reply::Status(Box::new(status(runtime))),
         Request::Link => {
             let views = own_links(runtime).map(|(index, _)| &runtime.links.all[index]);
-            Reply::Links(
-                links(runtime, true).into_iter().zip(views).map(|(link, view)| view.detailed(link)).collect(),
-            )
+            let mut reports: Vec<_> =
+                links(runtime, true).into_iter().zip(views).map(|(link, view)| view.detailed(link)).collect();
+            for report in &mut reports {
+                report.has_interim_timing = runtime.supervisor.has_interim_timing();
+            }
+            Reply::Links(reports)
         }
         Request::Peers => {
             let departing = runtime.supervisor.departing_nodes().map(|slot| name(runtime, slot));

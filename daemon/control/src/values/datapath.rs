@@ -14,6 +14,9 @@ pub struct DetailedLinkReport {
     /// Empty from a daemon before 0.4.0.
     #[serde(default)]
     pub datapath: DatapathReport,
+    /// The timeout is being changed, and the longer of the former and the configured one is still in force.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_interim_timing: bool,
 }
 
 impl DetailedLinkReport {
@@ -43,7 +46,7 @@ impl DetailedLinkReport {
 
 impl From<LinkReport> for DetailedLinkReport {
     fn from(report: LinkReport) -> Self {
-        Self { report, datapath: DatapathReport::default() }
+        Self { report, datapath: DatapathReport::default(), has_interim_timing: false }
     }
 }
 

@@ -124,6 +124,12 @@ impl Supervisor {
         self.gates.kernel_gates.get(position).copied().flatten().map(usize::from)
     }
 
+    /// Whether the links have the timing that suits both lease lengths, and not yet the configured one.
+    pub fn has_interim_timing(&self) -> bool {
+        let lease_us = self.config.membership.lease_us;
+        self.config.previous.as_ref().is_some_and(|previous| previous.terms.lease_us != lease_us)
+    }
+
     /// Gives the links their configured timing, or the interim one while the lease length changes.
     pub(super) fn apply_timing(&mut self, kernel: &mut impl Kernel) {
         let Config { detector, membership, blip_timeout_ns, previous, .. } = &self.config;

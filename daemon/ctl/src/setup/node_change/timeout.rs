@@ -200,6 +200,11 @@ fn wait(members: &mut [Member], config: &Config, timeout: Duration) -> Result<()
         for member in members.iter_mut() {
             if let Some(problem) = member::problem(&mut member.shell, config, &names)? {
                 problems += &format!("{}: {problem}\n", member.name);
+                continue;
+            }
+            let links: Vec<DetailedLinkReport> = ask(&mut member.shell, "link")?;
+            if links.iter().any(|link| link.has_interim_timing) {
+                problems += &format!("{}: leases of the former length have not run out\n", member.name);
             }
         }
         Ok(problems.is_empty())
