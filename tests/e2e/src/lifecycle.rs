@@ -9,7 +9,7 @@ use crate::{
     Ctx, PACKAGES, Test,
     support::{
         commands::ringbeat,
-        expect::wait,
+        expect::{client, wait},
         floating_ip::LONG,
         node_config::is_done,
         remote_hosts::{cluster, prepare},
@@ -19,6 +19,7 @@ use crate::{
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "lifecycle/stop_and_start", needs: PACKAGES, timeout: LONG, run: stop_and_start },
+    Test { name: "lifecycle/stop_one_of_two", needs: PACKAGES, timeout: LONG, run: stop_one_of_two },
     Test {
         name: "lifecycle/refusals_and_destroy",
         needs: PACKAGES,
@@ -66,6 +67,23 @@ fn stop_and_start(ctx: &mut Ctx) -> Result<()> {
     ensure!(events.matches("resource_started").count() == 6 && !events.contains("fenc"), "{events}");
     let after = ringbeat(&n1, "config show", 0)?;
     ensure!(after.replace(' ', "") == before.replace(' ', ""), "{after}");
+    lab.down()
+}
+
+fn stop_one_of_two(ctx: &mut Ctx) -> Result<()> {
+    let lab = ctx.running(LabSpec { nodes: 2, profile: "lan".to_owned(), ..ctx.spec() })?;
+    is_done(&lab, &["n1", "n2"], 2)?;
+    prepare(&lab)?;
+    let n1 = lab.node("n1")?;
+    apply(&n1, CONFIGURATION)?;
+    wait("all resources run", || Ok(running(&lab)? == 3))?;
+    let flags = client(&n1)?.quorum()?.flags;
+    ensure!(!flags.iter().any(|flag| flag == "2Node"), "one node has enough votes: {flags:?}");
+    cluster(&lab, "stop n2", 0, "stopped on n2.")?;
+    wait("n1 is the sole survivor", || Ok(client(&n1)?.quorum()?.survivor.as_deref() == Some("n1")))?;
+    for name in ["a", "b", "c"] {
+        wait(&format!("{name} runs on n1"), || Ok(runs_on(&n1, name)? == ["n1"]))?;
+    }
     lab.down()
 }
 

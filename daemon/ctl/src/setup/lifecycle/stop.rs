@@ -3,8 +3,9 @@
 use ringbeat_adapters::legacy::{STOP_PROPERTY, STOP_REASON};
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::span::Span;
+use ringbeat_admin::states::StoreState;
 use ringbeat_control::admin::{Operation, OperationCause, OperationState};
-use ringbeat_control::{InstanceState, QuorumReport, StateReport};
+use ringbeat_control::{InstanceState, QuorumNode, QuorumReport, StateReport};
 use ringbeat_core::policy::desired::NoQuorumPolicy;
 use ringbeat_core::policy::{Plan, Task};
 use serde::Deserialize;
@@ -73,7 +74,7 @@ fn prepare(output: Output, nodes: &mut SelectedNodes, wait: Span) -> Result<(), 
     let (leaving, staying): (Vec<_>, Vec<_>) = members.partition(|node| nodes.names.contains(&node.name));
     if staying.iter().any(|node| !nodes.is_witness(&node.name)) {
         let votes = quorum.total_votes.saturating_sub(leaving.iter().map(|node| node.votes).sum());
-        if votes < quorum.quorum {
+        if votes < quorum.quorum && !leaves_sole_survivor(&mut nodes.shells[index], &quorum, votes)? {
             let message = format!(
                 "the remaining nodes would lose quorum, with {votes} of {} votes needed",
                 quorum.quorum
@@ -89,6 +90,26 @@ fn prepare(output: Output, nodes: &mut SelectedNodes, wait: Span) -> Result<(), 
         stop_resources(output, &mut nodes.shells[index], wait)?;
     }
     Ok(())
+}
+
+/// Whether one node of a pair remains, and keeps quorum once its peer has shut down cleanly.
+fn leaves_sole_survivor(
+    shell: &mut NodeShell,
+    quorum: &QuorumReport,
+    remaining_votes: u32,
+) -> Result<bool, SetupError> {
+    let voters: Vec<&QuorumNode> = quorum.nodes.iter().filter(|node| node.votes != 0).collect();
+    let is_pair: bool =
+        voters.len() == 2 && voters.iter().all(|node| node.member && node.votes == remaining_votes);
+    // A quorum device still decides between two nodes.
+    let counts_only_nodes: bool =
+        quorum.expected_votes == 2 * remaining_votes && !quorum.flags.iter().any(|flag| flag == "Qdevice");
+    if !is_pair || !counts_only_nodes || quorum.change.is_some() {
+        return Ok(false);
+    }
+    // The survivor must have the current cluster configuration.
+    let store: StateReport = ask(shell, "config show")?;
+    Ok(StoreState::of(&store.standing) == StoreState::Settled)
 }
 
 fn stop_resources(output: Output, shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {
