@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use crate::{
     ALL, Ctx, Test,
     support::{
+        commands::ringbeat,
         expect::{client, wait},
         floating_ip::LONG,
         holder_watch::Serving,
@@ -91,9 +92,11 @@ fn replace(ctx: &mut Ctx) -> Result<()> {
     is_done(lab, &["n1", "n2", "n3"], 3)?;
 
     ctx.step("a dead node is replaced by another machine");
+    ringbeat(&n1, "resource ban idle n3", 0)?;
     crash()?;
     cluster(lab, "add-node n4", 1, "n3 is not in the membership")?;
     cluster(lab, "replace-node n3 n4", 1, "has not shut down cleanly")?;
+    cluster(lab, "replace-node n3 n4 --off --check", 0, "(n3); see `ringbeat constraint`")?;
     cluster(lab, "replace-node n3 n4 --off", 0, "now has the nodes n1, n2, n4.")?;
     is_done(lab, &["n1", "n2", "n4"], 3)?;
 

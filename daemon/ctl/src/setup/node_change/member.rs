@@ -5,6 +5,7 @@ use std::time::Duration;
 use ringbeat_admin::states::StoreState;
 use ringbeat_config::{CONFIG_PATH, Config};
 use ringbeat_control::{QuorumReport, ReloadReport, code};
+use ringbeat_core::policy::desired::Desired;
 use serde::Deserialize;
 
 use super::super::error::{ErrorKind, SetupError};
@@ -92,10 +93,10 @@ impl Member {
         Err(SetupError::new(ErrorKind::Refused, message, "check the file, and run the same command again"))
     }
 
-    pub(super) fn has_fence_devices(&mut self) -> Result<bool, SetupError> {
+    /// The cluster configuration, if this release can read it.
+    pub(super) fn desired(&mut self) -> Result<Option<Desired>, SetupError> {
         let store: StoreAnswer = ask(&mut self.shell, "config show")?;
-        let desired = crate::desired::parse_stored(&store.value.unwrap_or_default());
-        Ok(desired.is_ok_and(|desired| !desired.fence_devices.is_empty()))
+        Ok(crate::desired::parse_stored(&store.value.unwrap_or_default()).ok())
     }
 
     pub(super) fn write(&mut self, text: &str) -> Result<(), SetupError> {

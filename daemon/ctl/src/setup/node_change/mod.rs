@@ -87,8 +87,11 @@ pub(crate) fn run(output: Output, verb: &NodeChangeVerb) -> Result<Exit, Failure
     let request = verb.request().map_err(usage)?;
     let mut change = NodeChange::prepare(output, &request)?;
     let mut plan = change.plan();
-    if !change.newcomers.is_empty() && change.members[0].0.has_fence_devices()? {
-        plan.notes.push(FENCING_NOTE);
+    if let Some(desired) = change.members[0].0.desired()? {
+        if !change.newcomers.is_empty() && !desired.fence_devices.is_empty() {
+            plan.notes.push(FENCING_NOTE.to_owned());
+        }
+        plan.notes.extend(plan::constraint_note(&desired, &change.next));
     }
     output.narrate(|_| plan.render());
     if !request.common.check {
@@ -240,7 +243,7 @@ impl NodeChange {
             cluster: self.next.cluster().name().to_owned(),
             changes: self.pending.iter().cloned().chain(changes).collect(),
             steps: steps.map(|(step, nodes)| format!("{step} on {}", nodes.join(", "))).collect(),
-            notes: plan::notes(&self.next),
+            notes: plan::notes(&self.next).into_iter().map(str::to_owned).collect(),
             config: text.clone(),
         }
     }

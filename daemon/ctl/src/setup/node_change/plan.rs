@@ -4,6 +4,7 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::{CONFIG_PATH, Config, Node, NodeAddress, Port};
 use ringbeat_control::{ChangedKey, QuorumReport};
 use ringbeat_core::membership::VoterOverlap;
+use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::quorum::Voters;
 use serde::Serialize;
 
@@ -21,7 +22,7 @@ pub(super) struct ChangePlan {
     /// Of ringbeat.toml on the node that runs the command.
     pub(super) changes: Vec<ChangedKey>,
     pub(super) steps: Vec<String>,
-    pub(super) notes: Vec<&'static str>,
+    pub(super) notes: Vec<String>,
     /// The new text of that file.
     pub(super) config: String,
 }
@@ -31,7 +32,7 @@ impl ChangePlan {
         let mut text =
             format!("\ncluster: {}\n{}\n", one_line(&self.cluster), key_lines(self.changes.clone()));
         text.extend(self.steps.iter().map(|step| format!("will {}\n", one_line(step))));
-        text.extend(self.notes.iter().map(|note| format!("note: {note}\n")));
+        text.extend(self.notes.iter().map(|note| format!("note: {}\n", one_line(note))));
         text
     }
 }
@@ -250,6 +251,26 @@ pub(super) fn notes(next: &Config) -> Vec<&'static str> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Names the location constraints that have no effect after the change, because their node is gone.
+pub(super) fn constraint_note(desired: &Desired, next: &Config) -> Option<String> {
+    let is_gone = |name: &String| next.nodes().iter().all(|node| node.name() != name);
+    let orphans: Vec<String> = desired
+        .locations
+        .iter()
+        .filter_map(|location| {
+            let node: &String = location.node.as_ref().filter(|node| is_gone(node))?;
+            Some(format!("{} ({node})", location.name))
+        })
+        .collect();
+    (!orphans.is_empty()).then(|| {
+        format!(
+            "these location constraints name a node that is not in the new list, and apply to no other node: {}; \
+             see `ringbeat constraint`",
+            orphans.join(", ")
+        )
+    })
 }
 
 #[cfg(test)]
