@@ -50,8 +50,8 @@ impl PhaseRunner<'_> {
     /// `sets` are those of `cargo xtask e2e --set`.
     pub(super) fn e2e(&self, phase: Phase, profile: Profile, sets: &str) -> bool {
         let mut lab = self.workspace.lab(profile);
-        // Tests with other servers need more CPU time.
-        let jobs = if matches!(sets, "headline" | "basic") { "4" } else { "3" };
+        // The other sets have servers, or run beside the unit tests. A fourth lab then only delays the starts of daemons.
+        let jobs = if sets == "headline" { "4" } else { "3" };
         lab.args(["e2e", "--jobs", jobs, "--set", sets, "--"]).args(self.filter);
         self.report.phase(phase, || self.counted(TIMED, &lab, false)).failed == 0
     }
