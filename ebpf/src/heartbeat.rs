@@ -48,6 +48,7 @@ pub(crate) fn receive(ctx: &impl Ingress) -> Outcome {
     if ctx.load_frame(place.udp + 8, frame).is_none() || u64::from(frame.target()) != node.slot {
         return Outcome::Pass;
     }
+    let place: Place = place.opaque();
     let on_link = u32::from(place.link);
     if maps::is_silent() {
         return Outcome::Dropped(Drop::Silenced, on_link);

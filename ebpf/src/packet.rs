@@ -34,6 +34,34 @@ pub(crate) struct Place {
     pub link: u8,
 }
 
+impl Place {
+    /// The same place, with offsets whose values the verifier does not know.
+    ///
+    /// It would otherwise check the rest of the program once for each layout of the headers. It tracks only what is stored at
+    /// the start of a word of the stack. The object for older kernels keeps constant offsets.
+    #[inline(always)]
+    pub(crate) fn opaque(self) -> Self {
+        if cfg!(feature = "no-frags") {
+            return self;
+        }
+        let mut word: mem::MaybeUninit<u64> = mem::MaybeUninit::uninit();
+        let bytes: *mut u8 = word.as_mut_ptr().cast();
+        // SAFETY: each byte is inside the word, and is written before it is read. No offset exceeds 58.
+        unsafe {
+            word.as_mut_ptr().write_volatile(0);
+            bytes.add(1).write_volatile(self.ip as u8);
+            bytes.add(2).write_volatile(self.udp as u8);
+            bytes.add(3).write_volatile(u8::from(self.ipv6));
+            Self {
+                ip: usize::from(bytes.add(1).read_volatile()),
+                udp: usize::from(bytes.add(2).read_volatile()),
+                ipv6: bytes.add(3).read_volatile() != 0,
+                ..self
+            }
+        }
+    }
+}
+
 /// The bytes of a packet.
 pub(crate) trait Bytes: Copy {
     /// Whether there are so many.
