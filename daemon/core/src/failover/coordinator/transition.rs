@@ -255,12 +255,14 @@ impl Desk {
         })
     }
 
-    /// A pre-notification has been dispatched.
+    /// A pre-notification has been dispatched, or that of a demotion, which a new plan would repeat for a lost primary.
     fn has_announced(&self) -> bool {
         let Some(Transition { plan, items, .. }) = &self.transition else { return false };
         let mut steps = plan.steps.iter().zip(items);
         steps.any(|(step, item)| {
-            matches!(step.task, Task::NotifyBefore(_)) && item.progress != Progress::Waits
+            let precedes_action: bool =
+                matches!(step.task, Task::NotifyBefore(_) | Task::NotifyAfter(Action::Demote));
+            precedes_action && item.progress != Progress::Waits
         })
     }
 
