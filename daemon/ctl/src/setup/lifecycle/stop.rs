@@ -8,6 +8,7 @@ use ringbeat_control::admin::{Operation, OperationCause, OperationState};
 use ringbeat_control::{InstanceState, QuorumNode, QuorumReport, StateReport};
 use ringbeat_core::policy::desired::NoQuorumPolicy;
 use ringbeat_core::policy::{Plan, Task};
+use ringbeat_core::quorum::Voters;
 use serde::Deserialize;
 
 use super::NodeSelection;
@@ -98,13 +99,14 @@ fn leaves_sole_survivor(
     quorum: &QuorumReport,
     remaining_votes: u32,
 ) -> Result<bool, SetupError> {
-    let voters: Vec<&QuorumNode> = quorum.nodes.iter().filter(|node| node.votes != 0).collect();
-    let is_pair: bool =
-        voters.len() == 2 && voters.iter().all(|node| node.member && node.votes == remaining_votes);
+    let voters: Voters = Voters::new(quorum.nodes.iter().map(|node| (node.id - 1, node.votes as u8)));
+    let is_paired_member = |node: &&QuorumNode| node.member && voters.partner_of(node.id - 1).is_some();
+    let is_pair: bool = quorum.nodes.iter().filter(is_paired_member).count() == 2;
+    let one_remains: bool = 2 * remaining_votes == voters.all();
     // A quorum device still decides between two nodes.
     let counts_only_nodes: bool =
-        quorum.expected_votes == 2 * remaining_votes && !quorum.flags.iter().any(|flag| flag == "Qdevice");
-    if !is_pair || !counts_only_nodes || quorum.change.is_some() {
+        quorum.expected_votes == voters.all() && !quorum.flags.iter().any(|flag| flag == "Qdevice");
+    if !is_pair || !one_remains || !counts_only_nodes || quorum.change.is_some() {
         return Ok(false);
     }
     // The survivor must have the current cluster configuration.
