@@ -1,10 +1,12 @@
 //! Three guests and their client, and the questions that scenarios ask about them.
 
 use std::fs;
+use std::mem;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use ringbeat_manual::ShownCommand;
 
 use crate::cache::CacheDirectory;
 use crate::guest::{BootImage, DebianGuest, GuestMedia};
@@ -33,6 +35,8 @@ pub(crate) struct TestCluster<'a> {
     pub(crate) clock: GuestClock,
     pub(crate) media: &'a GuestMedia,
     pub(crate) logs: PathBuf,
+    /// Where a page has shown other output than its command printed, since the last result.
+    wrong_outputs: Vec<String>,
     cache: &'a CacheDirectory,
     scratch: ScratchDirectory,
 }
@@ -64,6 +68,7 @@ impl<'a> TestCluster<'a> {
             clock: GuestClock::Host,
             media,
             logs: logs.to_owned(),
+            wrong_outputs: Vec::new(),
             cache,
             scratch,
         })
@@ -72,6 +77,19 @@ impl<'a> TestCluster<'a> {
     /// Linux 5.10 has the gates, but heartbeats use sockets, and so a restart is not graceful.
     pub(crate) fn has_xdp(&self) -> bool {
         self.boot.kernel.platform != GuestPlatform::Debian11
+    }
+
+    /// Compares a command's output with its page. A difference fails the run, but the scenario goes on, because the
+    /// cluster is still what the page has made of it.
+    pub(crate) fn compare_output(&mut self, shown: &ShownCommand, printed: &str) {
+        if let Err(error) = shown.check_output(printed) {
+            self.wrong_outputs.push(format!("{error:#}"));
+        }
+    }
+
+    /// The differences that `compare_output` has found since the last call.
+    pub(crate) fn take_wrong_outputs(&mut self) -> Vec<String> {
+        mem::take(&mut self.wrong_outputs)
     }
 
     pub(crate) fn guest(&mut self, node: usize) -> &mut DebianGuest {

@@ -45,7 +45,7 @@ impl PageSection {
                 "client" => cluster.run_on([CLIENT], command),
                 machine => bail!("unknown prompt: {machine}# {command}"),
             }?;
-            shown.check_output(&printed.join("\n"))?;
+            cluster.compare_output(&shown, &printed.join("\n"));
         }
         Ok(())
     }

@@ -316,16 +316,26 @@ fn run_groups(
             None => reset(cluster),
         };
         is_used = true;
-        let is_ready =
-            report.record(&format!("{kernel} {}", group.name), reset.and_then(|()| (group.set_up)(cluster)));
+        let set_up: Result<()> = reset.and_then(|()| (group.set_up)(cluster));
+        let is_ready: bool = record(cluster, report, &format!("{kernel} {}", group.name), set_up);
         for (name, scenario) in chosen {
             let result =
                 if is_ready { scenario(cluster) } else { Err(anyhow!("not run: {} failed", group.name)) };
-            report.record(&format!("{kernel} {name}"), result);
+            record(cluster, report, &format!("{kernel} {name}"), result);
         }
         cluster.save_journals(group.name)?;
     }
     Ok(())
+}
+
+/// Records a step's result, and a failure of its own if its page shows wrong output. Returns whether the step has passed.
+fn record(cluster: &mut TestCluster, report: &mut TestReport, name: &str, result: Result<()>) -> bool {
+    let has_passed: bool = report.record(name, result);
+    let wrong_outputs: Vec<String> = cluster.take_wrong_outputs();
+    if !wrong_outputs.is_empty() {
+        report.record(&format!("{name} page"), Err(anyhow!(wrong_outputs.join("\n"))));
+    }
+    has_passed
 }
 
 /// Brings the guests back to running without Ringbeat, however the last group ended.

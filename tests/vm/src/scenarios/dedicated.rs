@@ -16,7 +16,9 @@ const CARRIER_LOSSES: &str = "cat /sys/class/net/eno?/carrier_down_count";
 fn follow(cluster: &mut TestCluster, start: &str) -> Result<()> {
     let found = ringbeat_manual::commands(PAGE)?.into_iter().find(|shown| shown.script.starts_with(start));
     let shown = found.with_context(|| format!("the page has no `{start}`"))?;
-    shown.check_output(&cluster.run(1, &shown.script)?)
+    let printed: String = cluster.run(1, &shown.script)?;
+    cluster.compare_output(&shown, &printed);
+    Ok(())
 }
 
 fn both_links_work(cluster: &mut TestCluster) -> Result<()> {

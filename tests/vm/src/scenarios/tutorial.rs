@@ -61,9 +61,13 @@ pub(super) fn follow(cluster: &mut TestCluster) -> Result<()> {
         match target {
             PromptTarget::All => {
                 cluster.power_on()?;
-                shown.check_output(&cluster.run_all(command)?.join("\n"))?;
+                let printed: String = cluster.run_all(command)?.join("\n");
+                cluster.compare_output(&shown, &printed);
             }
-            PromptTarget::First => shown.check_output(&cluster.run(1, command)?)?,
+            PromptTarget::First => {
+                let printed: String = cluster.run(1, command)?;
+                cluster.compare_output(&shown, &printed);
+            }
             PromptTarget::Holder => {
                 let node = holder.context("the tutorial names the holder before it has fetched the page")?;
                 cluster.guest(node).power_off_by(command)?;
