@@ -8,7 +8,7 @@ use ringbeat_lab::{CorosyncSpec, Cut, Engine, Lab, LabSpec, bench::failover::ser
 use serde_json::Value;
 
 use crate::{
-    ALL, Broken, Ctx, Need, PACKAGES, Test,
+    ALL, Broken, Ctx, PACKAGES, SWEEP, Test,
     support::{
         commands::{finish, json_of, output, prints, ringbeat, shell, spawn},
         expect::{all_up, client, link, wait},
@@ -19,8 +19,6 @@ use crate::{
     },
 };
 
-const SERIES: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Time];
-
 pub(super) const TESTS: &[Test] = &[
     Test { name: "bench_crash/measures", needs: ALL, timeout: LONG, run: measures },
     Test { name: "bench_crash/ends_by_itself", needs: ALL, timeout: LONG, run: ends_by_itself },
@@ -28,7 +26,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "bench_crash/unmeasured", needs: ALL, timeout: LONG, run: unmeasured },
     Test { name: "bench_crash/corosync_clients", needs: PACKAGES, timeout: LONG, run: corosync_clients },
     Test { name: "bench_crash/page", needs: PACKAGES, timeout: LONG, run: page },
-    Test { name: "bench_crash/two_hundred", needs: SERIES, timeout: floating_ip::LONG, run: two_hundred },
+    // Alone, because a new address waits for the kernel's RTNL lock, which the set-up of another lab holds for hundreds of ms.
+    Test { name: "bench_crash/two_hundred", needs: SWEEP, timeout: floating_ip::LONG, run: two_hundred },
 ];
 
 /// The floating IP, a service and a database, all on n2.
