@@ -25,6 +25,7 @@ pub(super) enum Intended {
     ProbeAfterMaintenance,
     NewPlan,
     AddressNeedsDaemon,
+    HeldPrimary,
 }
 
 /// The intended differences that account for all in which two outcomes differ; none if something is left.
@@ -150,6 +151,9 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
     {
         return Some(Intended::ChangedParameters);
     }
+    if has_second_primary_beside_held(history, theirs, ours) {
+        return Some(Intended::HeldPrimary);
+    }
     // Pacemaker has skipped a restart whose start fails.
     if matches!(history.action[..], ["set", "db", value] if value.starts_with("config=bad"))
         && explains("db")
@@ -241,6 +245,15 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
         && differing.iter().any(|it| history.follows_promoted(it));
     ((is_first_promotion || has_new_scores || has_new_view) && differing.iter().all(is_placed_anew))
         .then_some(Intended::NewPlan)
+}
+
+/// Pacemaker has promoted another instance while the primary is unmanaged, and nothing else differs.
+fn has_second_primary_beside_held(history: &History<'_>, theirs: &Outcome, ours: &Outcome) -> bool {
+    let mut primaries = ours.promoted.iter().map(|instance| parts(instance));
+    let is_held: bool = primaries.any(|(resource, node)| history.is_unmanaged(resource, node));
+    let has_kept_primary: bool = ours.promoted == history.before.promoted && ours.doubled.is_empty();
+    let has_second: bool = theirs.doubled.contains("db") && theirs.promoted.is_superset(&ours.promoted);
+    is_held && has_kept_primary && has_second && ours.running == theirs.running
 }
 
 fn instances<'a>(all: &'a BTreeSet<String>, resource: &'a str) -> impl Iterator<Item = &'a String> {
