@@ -26,6 +26,7 @@ pub(super) enum Intended {
     NewPlan,
     AddressNeedsDaemon,
     HeldPrimary,
+    SurplusInstance,
 }
 
 /// The intended differences that account for all in which two outcomes differ; none if something is left.
@@ -154,6 +155,9 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
     if has_second_primary_beside_held(history, theirs, ours) {
         return Some(Intended::HeldPrimary);
     }
+    if has_stopped_other_surplus(history, theirs, ours, &differing) {
+        return Some(Intended::SurplusInstance);
+    }
     // Pacemaker has skipped a restart whose start fails.
     if matches!(history.action[..], ["set", "db", value] if value.starts_with("config=bad"))
         && explains("db")
@@ -254,6 +258,20 @@ fn has_second_primary_beside_held(history: &History<'_>, theirs: &Outcome, ours:
     let has_kept_primary: bool = ours.promoted == history.before.promoted && ours.doubled.is_empty();
     let has_second: bool = theirs.doubled.contains("db") && theirs.promoted.is_superset(&ours.promoted);
     is_held && has_kept_primary && has_second && ours.running == theirs.running
+}
+
+/// After a lower `clone-max`, Ringbeat has stopped as many instances of that clone as Pacemaker, but on other nodes.
+fn has_stopped_other_surplus(
+    history: &History<'_>,
+    theirs: &Outcome,
+    ours: &Outcome,
+    differing: &BTreeSet<&str>,
+) -> bool {
+    let ["clone-max", clone, _] = history.action[..] else { return false };
+    let has_only_stopped: bool = ours.running.is_subset(&history.before.running) && ours.restarted.is_empty();
+    let has_kept_primary: bool = ours.promoted == history.before.promoted;
+    let has_as_many: bool = ours.running.len() == theirs.running.len();
+    has_only_stopped && has_kept_primary && has_as_many && differing.is_subset(&history.members(clone))
 }
 
 fn instances<'a>(all: &'a BTreeSet<String>, resource: &'a str) -> impl Iterator<Item = &'a String> {
