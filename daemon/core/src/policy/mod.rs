@@ -13,6 +13,7 @@
 //! | `criteria`, `gateways`, `failback`, `provider` | what speaks for each node? |
 //! | `bond`, `inherit`, `merge`, `ties` | what do resources want of one another? |
 //! | `place`, `copies`, `capacity`, `promotion` | where does each go, and in which role? |
+//! | `rival_primaries` | which of too many promoted instances stay? |
 //! | `turn`, `course` | who waits for whom, and can it be done? |
 //! | `address` | who has an address that another one is to have? |
 //! | `migration` | how far has a live migration come? |
@@ -49,6 +50,7 @@ pub mod plan;
 mod preference;
 mod promotion;
 mod provider;
+mod rival_primaries;
 pub mod scene;
 pub mod score;
 mod shut_gate;

@@ -60,6 +60,8 @@ impl Board<'_> {
             self.rate(clone, copy);
         }
         let mut order = self.by_rank(clone);
+        let outranked: Vec<UnitId> = self.outranked_primaries(clone, copies.promoted);
+        order.sort_by_key(|copy| outranked.contains(copy));
         // Those that are left as they are have their places already, whatever their rank.
         order.sort_by_cached_key(|copy| self.singles(*copy).iter().all(|single| self.units[*single].managed));
         let mut promoted = vec![0; self.hosts.len()];
