@@ -96,6 +96,8 @@ pub(super) fn purge(cluster: &mut TestCluster) -> Result<()> {
 
 /// Installs the tarball on n1, runs and reloads a cluster of one node from it, and removes it.
 pub(super) fn tarball(cluster: &mut TestCluster) -> Result<()> {
+    // Unless the tutorial has run before, Debian's nginx runs, and would count as a leftover.
+    cluster.run_all("systemctl stop nginx")?;
     cluster.run(1, "tar -xf tarball.tar.gz; ringbeat-*/install.sh")?;
     let outcome = cluster.run(1, SKIPS_START).and_then(|_| {
         let paths = cluster.run(1, PACKAGE_PATHS)?;
