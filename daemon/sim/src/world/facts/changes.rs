@@ -75,6 +75,8 @@ impl World {
 
     pub(super) fn observe_applied(&mut self) {
         let Some(latest) = self.facts.desired().filter(|_| !self.facts.unapplied.is_empty()) else { return };
+        // A node that has stored a change and cannot read it goes by the previous configuration.
+        let unable: u64 = timely::unable_to_read(self);
         let has_applied = |slot: u8| {
             let machine = &self.upper.machines[usize::from(slot)];
             let lacks_gate = |resource: &Resource| {
@@ -84,6 +86,7 @@ impl World {
                     && machine.gate(&key) == Gate::Open
             };
             self.nodes[usize::from(slot)].daemon.applied >= self.facts.changed_version
+                && unable >> slot & 1 == 0
                 && !latest.resources.iter().any(lacks_gate)
         };
         if !self.upper.is_doubled && (0..self.plan.nodes).all(has_applied) {
