@@ -70,6 +70,9 @@ impl Machine {
             self.gates.insert(act.key.clone(), gate);
         } else if act.task == Task::Promote && self.gate(&act.key) == Gate::Leased {
             self.leased_promotions.insert(act.key.clone(), number);
+        } else if act.task == Task::Promote {
+            // The resource has left the lease, and this primary is not the one that was behind the gate.
+            self.leased_promotions.remove(&act.key);
         }
         // What comes alive is there already, or never will be.
         if act.task != Task::MigrateFrom {
