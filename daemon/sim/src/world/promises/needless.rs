@@ -109,7 +109,8 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         || episode.doubled.contains(name)
         || failures.any_of(desired, &names)
         || failures.ban(desired, &names, slot)
-        || absent != 0 && (may_be_displaced || has_lost_gateways)
+        || has_lost_gateways
+        || absent != 0 && may_be_displaced
         || may_move && (absent != 0 || !failures.is_empty())
         || act.task == Task::Demote && world.upper.story.has_changing_scores;
     let is_excused = || {
