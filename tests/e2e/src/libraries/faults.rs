@@ -81,20 +81,23 @@ impl Usage {
 pub(super) fn no_leaks(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, 2)?;
     let (n1, faulty) = (lab.node("n1")?, FAULTY.compile(&lab)?);
-    let settled = || {
-        wait("the clients are gone", || Ok(Usage::of(&n1)?.shared_mappings == 0))?;
+    // The daemon also opens files of its own for a moment, and the kernel frees a ring only after its mapping has
+    // gone. One sample can count either, but a leak is in every sample.
+    let settled = |descriptors_max: usize| {
+        wait("the clients' descriptors and files are released", || {
+            let usage = Usage::of(&n1)?;
+            ensure!(usage.shared_mappings == 0 && usage.shm_kib == 0, "shared memory has leaked: {usage:?}");
+            ensure!(usage.descriptors <= descriptors_max, "over {descriptors_max} descriptors: {usage:?}");
+            Ok(true)
+        })?;
         Usage::of(&n1)
     };
     // The first clients fill the buffers that the daemon reuses.
     run(&n1, &format!("{faulty} churn 200"))?;
-    let before = settled()?;
+    let before = settled(usize::MAX)?;
     run(&n1, &format!("{faulty} churn 1000"))?;
-    let after = settled()?;
+    let after = settled(before.descriptors)?;
     ctx.step(&format!("1,000 clients: {before:?}, then {after:?}"));
-    ensure!(
-        after.descriptors <= before.descriptors && after.shm_kib == 0,
-        "descriptors or files have leaked"
-    );
     ensure!(after.private_kib < before.private_kib + 1024, "memory has leaked");
     wait("the group is gone", || Ok(!output(&lab.node("n2")?, "corosync-cpgtool")?.contains("churn")))?;
 
@@ -105,7 +108,7 @@ pub(super) fn no_leaks(ctx: &mut Ctx) -> Result<()> {
     ctx.step(&format!("one of 100 clients costs {each_kib} KiB"));
     ensure!((3000..=4096).contains(&each_kib), "{held:?}");
     drop(holder);
-    ensure!(settled()?.shm_kib == 0, "shared memory has leaked");
+    settled(before.descriptors)?;
     lab.down()
 }
 
