@@ -86,9 +86,11 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     // As in Pacemaker, a lost node's resources are placed before clones, and can take an instance's capacity.
     let may_be_displaced = desired.cluster.placement_strategy != PlacementStrategy::Default
         && desired.clones.iter().any(|it| it.of == name);
-    let has_lost_gateways = is_availability_first(world)
-        && !desired.cluster.gateways.is_empty()
-        && world.upper.machines[usize::from(slot)].host.outages > 0;
+    let plugged_in: u64 = world.slots(|node| world.upper.machines[usize::from(node)].host.outages == 0);
+    let has_lost_gateways =
+        is_availability_first(world) && !desired.cluster.gateways.is_empty() && plugged_in >> slot & 1 == 0;
+    // When the gateway itself fails, nothing may move.
+    let yields_to_peer: bool = has_lost_gateways && plugged_in != 0;
     let changes = &episode.changes;
     let hosts: u64 =
         names.iter().filter_map(|name| world.facts.holds.hosts.get(*name)).fold(0, |all, hosts| all | hosts);
@@ -109,8 +111,8 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         || episode.doubled.contains(name)
         || failures.any_of(desired, &names)
         || failures.ban(desired, &names, slot)
-        || has_lost_gateways
-        || absent != 0 && may_be_displaced
+        || yields_to_peer
+        || absent != 0 && (may_be_displaced || has_lost_gateways)
         || may_move && (absent != 0 || !failures.is_empty())
         || act.task == Task::Demote && world.upper.story.has_changing_scores;
     let is_excused = || {
