@@ -13,7 +13,7 @@ use crate::{
         expect::{PATIENCE, client, edge, link, quiet, status, wait},
         floating_ip::{LONG, patient},
         holder_watch::{NAMES, Serving, WATCHED},
-        node_config::{configure, hand_over, is_done},
+        node_config::{configure, hand_over, is_done, reload},
     },
 };
 
@@ -52,7 +52,7 @@ fn votes(ctx: &mut Ctx) -> Result<()> {
         for name in names {
             let node = lab.node(name)?;
             configure(&node, |_| text.to_owned())?;
-            ringbeat(&node, "reload", 0)?;
+            reload(&node)?;
         }
         Ok(())
     };
@@ -149,7 +149,7 @@ fn interrupted(ctx: &mut Ctx) -> Result<()> {
     ctx.step("n2 crashes when it is ready");
     cluster.write(|it| (it.nodes, it.profile, it.addresses) = (3, "wan", vec![OTHER, WATCHED]))?;
     let (n1, n2) = (cluster.lab.node("n1")?, cluster.lab.node("n2")?);
-    ringbeat(&n2, "reload", 0)?;
+    reload(&n2)?;
     ensure!(hand_over(&n2).is_err(), "a graceful restart between two address lists");
     n2.kill()?;
     wait("n2 is out", || Ok(client(&n1)?.quorum()?.total_votes == 2))?;
