@@ -470,6 +470,8 @@ fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     ensure!((bridged.mode, other.mode) == (Mode::Generic, Mode::Native), "{bridged:?}");
     let why = bridged.fallback.clone().unwrap_or_default();
     ensure!(!why.is_empty() && other.fallback.is_none(), "{bridged:?}");
+    // Another thread writes the log, and can lag behind the daemon's answers.
+    wait("the fallback is logged", || Ok(n1.log_tail(1000)?.contains("fell back to another datapath")))?;
     let log = n1.log_tail(1000)?;
     let told = log
         .lines()
