@@ -28,6 +28,7 @@ mod kill_fallback;
 mod leased_agent;
 mod leased_unit;
 pub mod listeners;
+mod login_session;
 pub mod metadata;
 mod order;
 mod orphans;

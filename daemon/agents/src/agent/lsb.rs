@@ -2,6 +2,7 @@
 
 use super::log::AgentLog;
 use super::{Call, Refusal, path_in};
+use crate::login_session;
 use crate::order::{Action, Code, Order};
 use crate::run::{Command, PATH};
 
@@ -26,7 +27,11 @@ pub(crate) fn call(order: &Order, script: &str) -> Result<Call, Refusal> {
     }
     arguments.push(path_in("/etc/init.d", script)?);
     arguments.extend(parameter("arguments").split_whitespace().chain([name]).map(str::to_owned));
-    let environment = vec![("PATH".to_owned(), PATH.to_owned()), ("LC_ALL".to_owned(), "C".to_owned())];
+    let environment = vec![
+        ("PATH".to_owned(), PATH.to_owned()),
+        ("LC_ALL".to_owned(), "C".to_owned()),
+        login_session::variable(),
+    ];
     let log = Some(AgentLog::new(&order.resource, name));
     Ok(Call {
         command: Command { arguments, environment, log, ..Command::default() },

@@ -11,6 +11,7 @@ use std::path::Path;
 use super::attributes::Slate;
 use super::log::AgentLog;
 use super::{Call, Refusal};
+use crate::login_session;
 use crate::order::{Action, Code, Order, Role};
 use crate::run::{Command, PATH};
 use crate::tools::Known;
@@ -49,6 +50,7 @@ pub(crate) fn call(order: &Order, provider: &str, kind: &str, places: Places<'_>
         // `crm_mon_no_validation` of Debian's agents needs one that knows `<(...)`.
         ("SHELL".to_owned(), "/bin/bash".to_owned()),
         ("LC_ALL".to_owned(), "C".to_owned()),
+        login_session::variable(),
         ("OCF_ROOT".to_owned(), root.to_string()),
         ("OCF_RA_VERSION_MAJOR".to_owned(), "1".to_owned()),
         ("OCF_RA_VERSION_MINOR".to_owned(), "1".to_owned()),
