@@ -165,8 +165,9 @@ impl<'a> LeasedUnit<'a> {
         let gate = self.settings.slice_gate.as_ref().ok_or_else(|| io::Error::other("this node has no gate"));
         gate.and_then(|gate| gate.attach(&path_of(id)?))
             .map_err(|error| (Code::Installed, format!("cannot attach the gate to {SLICE}: {error}")))?;
+        let (variable, value) = crate::login_session::NO_SESSION;
         self.drop_in()
-            .write(&format!("[Service]\nSlice={SLICE}\n"))
+            .write(&format!("[Service]\nSlice={SLICE}\nEnvironment={variable}={value}\n"))
             .map_err(|error| (Code::Installed, format!("cannot write a drop-in for {name}: {error}")))?;
 
         // systemd forgets most stopped units, and reads their files anew without a reload.

@@ -35,7 +35,7 @@ use crate::run::{Command, PATH};
 pub struct Service {
     /// The program's path, and its arguments.
     pub command: Vec<String>,
-    /// Beside PATH and LC_ALL, nothing else is there.
+    /// Beside PATH, LC_ALL and XDG_SESSION_CLASS, nothing else is there.
     pub environment: BTreeMap<String, String>,
     /// A name from /etc/passwd or a number; None: the daemon's own user.
     pub user: Option<String>,
@@ -170,8 +170,11 @@ impl Limit {
 impl Service {
     /// As it is run; an error says what of the configuration does not fit this machine.
     fn as_command(&self) -> Result<Command, String> {
-        let mut environment =
-            vec![("PATH".to_owned(), PATH.to_owned()), ("LC_ALL".to_owned(), "C.UTF-8".to_owned())];
+        let mut environment = vec![
+            ("PATH".to_owned(), PATH.to_owned()),
+            ("LC_ALL".to_owned(), "C.UTF-8".to_owned()),
+            crate::login_session::variable(),
+        ];
         environment.retain(|(name, _)| !self.environment.contains_key(name));
         environment.extend(self.environment.clone());
         Ok(Command {
