@@ -5,6 +5,7 @@ mod datapath;
 mod devices;
 mod host;
 mod kernel;
+mod login_sessions;
 mod node;
 mod nodes;
 mod placement;

@@ -1,5 +1,6 @@
 //! The checks that each node makes of itself: links, datapath, stalls and the daemon's own warnings.
 
+use std::path::Path;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
@@ -8,6 +9,7 @@ use ringbeat_control::{
     LinkUpCause, Request, Stats, Status,
 };
 
+use super::login_sessions::session_findings;
 use super::{Finding, Health, kernel_findings};
 use crate::event_log::time_of;
 use crate::silence::{LAST_LINK_MS, silenced_nodes};
@@ -58,7 +60,7 @@ impl NodeCheck {
                 .filter(|node| node.witness)
                 .map(|node| node.name)
                 .collect(),
-            host: super::host::host_findings(),
+            host: [super::host::host_findings(), session_findings(Path::new("/"))].concat(),
             ..check
         })
     }
