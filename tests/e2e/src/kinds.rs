@@ -91,11 +91,13 @@ fn init_script(ctx: &mut Ctx) -> Result<()> {
 
 /// Each node has a systemd of its own. The unit is started on one, again when its process dies, and moved.
 fn unit(ctx: &mut Ctx) -> Result<()> {
-    let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    let lab = ctx.running(systemd::servers(ctx)?)?;
     all_up(&lab)?;
-    lab.nodes().try_for_each(|node| systemd::start(&node))?;
+    for node in lab.nodes() {
+        systemd::write_unit(&node, "web.service", "[Service]\nExecStart=/bin/sleep infinity")?;
+    }
     let processes = |node: &Node<'_>| -> Result<String> {
-        let list = node.cgroup()?.join("systemd/system.slice/web.service/cgroup.procs");
+        let list = node.cgroup()?.join("system.slice/web.service/cgroup.procs");
         Ok(fs::read_to_string(list).unwrap_or_default())
     };
     let runs_only_on = |name: Option<&str>| {

@@ -17,7 +17,7 @@ use crate::{
         floating_ip::patient,
         node_config::hand_over,
         resources::{LONG, holder, is_at_rest, report, runs_on},
-        systemd,
+        systemd::{self, write_unit},
     },
 };
 
@@ -41,21 +41,15 @@ while True:
         pass
 ";
 
-fn write_unit(node: &Node<'_>, name: &str, settings: &str) -> Result<()> {
-    let text: String = format!("[Unit]\nDefaultDependencies=no\n{settings}\n");
-    Ok(fs::write(systemd::directory(node).join("runtime").join(name), text)?)
-}
-
 fn cluster(ctx: &Ctx) -> Result<Lab> {
-    let mut spec = LabSpec { addresses: Vec::new(), ..ctx.spec() };
+    let mut spec: LabSpec = systemd::servers(ctx)?;
     patient(&mut spec);
     let lab: Lab = ctx.running(spec)?;
     all_up(&lab)?;
     for node in lab.nodes() {
-        systemd::start(&node)?;
-        fs::write(systemd::directory(&node).join("server.py"), SERVER)?;
+        fs::write(node.root()?.join("run/server.py"), SERVER)?;
         let service: String =
-            format!("[Service]\nKillMode=process\nExecStart=/usr/bin/python3 -IS /run/dbus/server.py {PORT}");
+            format!("[Service]\nKillMode=process\nExecStart=/usr/bin/python3 -IS /run/server.py {PORT}");
         write_unit(&node, "server.service", &service)?;
     }
     Ok(lab)
@@ -111,21 +105,21 @@ fn fails_over(ctx: &mut Ctx) -> Result<()> {
     wait("another node runs it", || Ok(runs_on(&other, "jobs")?.iter().any(|name| *name != first)))?;
     let second: String = runs_on(&other, "jobs")?.into_iter().find(|name| *name != first).unwrap_or_default();
     first_answer(&lab, &second)?;
-    systemd::call(&node, "Reload", "")?;
-    systemd::call(&node, "RestartUnit", "string:server.service string:replace")?;
+    node.systemctl(&["daemon-reload"])?;
+    node.systemctl(&["restart", "server"])?;
     for _ in 0..3 {
         ensure!(server(&lab, &first)?.is_none(), Broken(format!("{first} answers beside {second}")));
     }
 
     ctx.step("the node returns, and its unit is stopped before its gate opens");
     lab.heal(None)?;
-    let drop_in = systemd::directory(&node).join("runtime/server.service.d/50-ringbeat-lease.conf");
+    let drop_in = node.root()?.join("run/systemd/system/server.service.d/50-ringbeat-lease.conf");
     wait("the drop-in is gone", || {
         ensure!(server(&lab, &first)?.is_none(), Broken(format!("{first} answers beside {second}")));
         Ok(!drop_in.exists())
     })?;
     ensure!(holder(&lab, "jobs")?.0 == second, "the unit has left {second}");
-    let slice = node.cgroup()?.join("systemd/system.slice/system-ringbeat.slice/cgroup.events");
+    let slice = node.cgroup()?.join("system.slice/system-ringbeat.slice/cgroup.events");
     ensure!(
         fs::read_to_string(slice)?.contains("populated 0"),
         Broken("a process has outlived the stop".to_owned())
@@ -134,9 +128,9 @@ fn fails_over(ctx: &mut Ctx) -> Result<()> {
     ctx.step("a daemon stops in maintenance while the unit is down, and systemd starts the unit afterwards");
     let node = lab.node(&second)?;
     shell(&node, &format!("ringbeat node maintenance {second} --wait"))?;
-    systemd::call(&node, "KillUnit", "string:server.service string:all int32:9")?;
+    node.systemctl(&["kill", "--signal=KILL", "server"])?;
     node.stop(LONG)?;
-    systemd::call(&node, "RestartUnit", "string:server.service string:replace")?;
+    node.systemctl(&["restart", "server"])?;
     let listens: String = format!("ss -Htln sport {PORT} | grep -q .");
     wait("it listens", || Ok(shell(&node, &listens).is_ok()))?;
     ensure!(server(&lab, &second)?.is_none(), Broken(format!("{second} answers without a daemon")));
@@ -154,7 +148,7 @@ fn outside_the_gate(ctx: &mut Ctx) -> Result<()> {
         )?;
         write_unit(&node, "activated.service", "[Service]\nExecStart=/bin/sleep infinity")?;
         write_unit(&node, "activated.socket", "[Socket]\nListenStream=7777")?;
-        systemd::call(&node, "StartUnit", "string:activated.socket string:replace")?;
+        node.systemctl(&["start", "activated.socket"])?;
     }
     let path = lab.dir().join("activated.toml");
     fs::write(&path, leased("activated", 500))?;
@@ -166,7 +160,7 @@ fn outside_the_gate(ctx: &mut Ctx) -> Result<()> {
     wait("nothing runs", || Ok(is_at_rest(&n1)? && runs_on(&n1, "jobs")?.is_empty()))?;
 
     ctx.step("a unit that was started by hand keeps running, and is not replaced without fencing");
-    systemd::call(&lab.node("n2")?, "StartUnit", "string:server.service string:replace")?;
+    lab.node("n2")?.systemctl(&["start", "server"])?;
     let process: Option<String> = first_answer(&lab, "n2")?;
     apply(
         &n1,

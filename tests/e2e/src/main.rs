@@ -54,6 +54,7 @@ mod libraries;
 mod lifecycle;
 mod links;
 mod locks;
+mod login_sessions;
 mod long_timeouts;
 mod memory;
 mod mistakes;
@@ -301,6 +302,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         promotion::TESTS,
         leased_primary::TESTS,
         leased_unit::TESTS,
+        login_sessions::TESTS,
         databases::TESTS,
         agent_environment::TESTS,
         libraries::TESTS,

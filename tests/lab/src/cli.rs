@@ -68,6 +68,9 @@ enum Command {
         /// A floating IP with its prefix; can be repeated [default: 10.78.0.100/24]
         #[arg(long = "address")]
         addresses: Vec<String>,
+        /// Boot each node with systemd and logind, and run the daemon from the packaged unit
+        #[arg(long, conflicts_with_all = ["pacemaker", "engine", "corosync_conf"])]
+        systemd: bool,
         /// Run Pacemaker on each node
         #[arg(long)]
         pacemaker: bool,
@@ -154,6 +157,7 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
             datapath,
             addresses,
             pacemaker,
+            systemd,
             engine,
             corosync_conf,
             no_start,
@@ -174,6 +178,7 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
             let addresses = if addresses.is_empty() { LabSpec::default().addresses } else { addresses };
             let spec = LabSpec {
                 daemon: None,
+                systemd,
                 name,
                 nodes,
                 links,

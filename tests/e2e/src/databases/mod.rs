@@ -32,6 +32,7 @@ use crate::{
         page::Page,
         resources::{SERVER, report},
         sheet::settled,
+        systemd,
     },
 };
 
@@ -87,7 +88,7 @@ struct Cluster {
 
 impl Cluster {
     fn new(ctx: &Ctx, installation: &'static Installation, page: Page) -> Result<Self> {
-        let cluster: Self = Self::without_daemons(ctx.spec(), installation, page)?;
+        let cluster: Self = Self::without_daemons(systemd::servers(ctx)?, installation, page)?;
         cluster.lab.start_all()?;
         all_up(&cluster.lab)?;
         Ok(cluster)
@@ -136,7 +137,9 @@ impl Cluster {
         let output = if is_root {
             on.output("sh", &["-ec", script])?
         } else {
-            on.output("runuser", &["-l", self.installation.user, "-s", "/bin/sh", "-c", script])?
+            // An administrator is logged in already, so `su -` opens no further session.
+            let login = ["XDG_SESSION_CLASS=none", "runuser", "-l", self.installation.user, "-s", "/bin/sh"];
+            on.output("env", &[&login[..], &["-c", script]].concat())?
         };
         let (text, errors) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -153,12 +156,12 @@ impl Cluster {
             match step.script.as_str() {
                 "reboot" => {
                     for node in &targets {
-                        self.lab.node(node)?.stop(SERVER)?;
+                        self.lab.node(node)?.shut_down()?;
                     }
                     targets.iter().try_for_each(|node| self.boot(node))?;
                 }
                 "systemctl start ringbeatd" => self.start_daemons(&targets)?,
-                // The packages are installed, and lab nodes run no units.
+                // The packages are installed, and lab nodes do not have their units.
                 script if script.starts_with("apt install ") || script.starts_with("systemctl disable ") => {}
                 script => {
                     let mut printed = String::new();

@@ -1,40 +1,24 @@
-//! A real systemd on a node of the lab.
+//! Labs whose nodes boot systemd, like installed servers.
 
-use std::path::{Path, PathBuf};
+use std::{fs, path::Path};
 
 use anyhow::Result;
-use ringbeat_lab::Node;
+use ringbeat_lab::{LabSpec, Node, lab::systemd::REQUIRED_FILES};
 
-use super::{commands::shell, expect::wait};
+use crate::{Ctx, Skip};
 
-/// The directory of its bus, which it sees as `/run/dbus`. Its runtime units are in `runtime`, below that.
-pub(crate) fn directory(node: &Node<'_>) -> PathBuf {
-    node.etc().with_file_name("dbus")
+/// A command after which `runuser` opens a login session also without `-l`, as on SUSE.
+pub(crate) const SUSE_PAM: &str = "echo 'session include common-session' >> /etc/pam.d/runuser";
+
+/// The usual lab with such nodes, and without an `[[address]]`. Skips the test if a package is missing.
+pub(crate) fn servers(ctx: &Ctx) -> Result<LabSpec> {
+    if let Some(path) = REQUIRED_FILES.iter().find(|path| !Path::new(path).exists()) {
+        return Err(Skip(format!("{path} is missing")).into());
+    }
+    Ok(LabSpec { systemd: true, addresses: Vec::new(), ..ctx.spec() })
 }
 
-/// The one of the agents' own tests, on the node's network and system bus, and in a control group below the node's. It ends with the node.
-pub(crate) fn start(node: &Node<'_>) -> Result<()> {
-    let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../daemon/agents/tests/systemd");
-    let (group, bus) = (node.cgroup()?.join("systemd"), directory(node));
-    shell(
-        node,
-        &format!(
-            "mkdir -p {group:?} {bus:?}/runtime /run/systemd && ln -s {bus:?} /run/dbus && \
-             ln -s {bus:?}/runtime /run/systemd/system && echo 0 > {group:?}/cgroup.procs && \
-             setsid -f unshare --fork --pid --mount --uts --ipc --cgroup {units:?}/init.sh {bus:?} {units:?} \
-             > /dev/null 2>&1"
-        ),
-    )?;
-    wait("systemd has a bus", || Ok(bus.join("system_bus_socket").exists()))
-}
-
-/// Calls a method of its manager with these arguments, as `dbus-send` writes them.
-pub(crate) fn call(node: &Node<'_>, method: &str, arguments: &str) -> Result<()> {
-    let destination: &str = "--dest=org.freedesktop.systemd1 /org/freedesktop/systemd1";
-    shell(
-        node,
-        &format!(
-            "dbus-send --system --print-reply {destination} org.freedesktop.systemd1.Manager.{method} {arguments}"
-        ),
-    )
+/// Installs a unit that systemd has not loaded yet.
+pub(crate) fn write_unit(node: &Node<'_>, name: &str, text: &str) -> Result<()> {
+    Ok(fs::write(node.units().join(name), format!("{text}\n"))?)
 }

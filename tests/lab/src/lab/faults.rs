@@ -144,6 +144,7 @@ impl Lab {
         let slot = node.slot()?;
         let daemon = node.daemon()?.and_then(|daemon| daemon.open().ok());
         node.mark_crashed()?;
+        node.allow_daemon(false)?;
         let plan = plan(self.spec(), &Cut::node(node.name()).links(Links::All))?;
         let stamp_ns = match self.cuts() {
             Ok(words) => strike(words, &plan),

@@ -1,4 +1,4 @@
-//! Process 1 of a node: it makes the namespaces a home, says so, and then only buries the dead.
+//! Process 1 of a node: it makes the namespaces a home, says so, and then only buries the dead, or becomes systemd.
 //!
 //! The tool starts it in fresh namespaces and holds its standard input: it waits there until its pid is on
 //! record, so a tool that is killed too early leaves nothing behind. Its death ends all that runs in the
@@ -17,7 +17,7 @@ use rustix::mount::{
     MountFlags, MountPropagationFlags, mount, mount_bind, mount_bind_recursive, mount_change, mount_move,
 };
 
-use super::{cgroups, corosync, state, topology};
+use super::{cgroups, corosync, state, systemd, topology};
 use crate::sys::{
     process::{ProcessId, in_own_session, reap_forever},
     spaces,
@@ -86,6 +86,9 @@ pub fn init_main(name: &str, home: &Path) -> Result<()> {
     let null: OwnedFd = OpenOptions::new().read(true).write(true).open("/dev/null")?.into();
     rustix::stdio::dup2_stdin(&null)?;
     rustix::stdio::dup2_stdout(&null)?;
+    if systemd::is_installed(home) {
+        return Err(systemd::execute());
+    }
     reap_forever()
 }
 
@@ -118,6 +121,9 @@ fn settle(name: &str, home: &Path) -> Result<()> {
         mount_bind(home.join(folder), place).with_context(|| format!("cannot bind {place}"))?;
     }
     corosync::mount(home)?;
+    if systemd::is_installed(home) {
+        systemd::confine(home)?;
+    }
     sysctls(name)
 }
 

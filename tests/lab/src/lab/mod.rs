@@ -13,6 +13,7 @@ mod read_only;
 mod state;
 pub mod state_disk;
 pub mod switch;
+pub mod systemd;
 pub mod timeouts;
 pub mod topology;
 
@@ -97,6 +98,9 @@ pub struct LabSpec {
     /// Another build of the daemon.
     #[serde(default)]
     pub daemon: Option<PathBuf>,
+    /// Boots each node like an [installed server](systemd).
+    #[serde(default)]
+    pub systemd: bool,
 }
 
 impl Default for LabSpec {
@@ -117,6 +121,7 @@ impl Default for LabSpec {
             config: None,
             corosync: None,
             daemon: None,
+            systemd: false,
         }
     }
 }
@@ -196,7 +201,9 @@ impl Lab {
             let _ = end(&dir);
             return Err(error.context(format!("cannot build lab {:?}", state.spec.name)));
         }
-        Self::attach(dir, state.spec)
+        let lab: Self = Self::attach(dir, state.spec)?;
+        lab.nodes().try_for_each(|node| node.wait_booted())?;
+        Ok(lab)
     }
 
     /// Finds a lab that stands.
@@ -311,6 +318,7 @@ impl Lab {
         if self.cutter.is_some() {
             self.heal(Some(&node.name))?;
         }
+        node.wait_booted()?;
         node.clear_crash()
     }
 
@@ -363,6 +371,9 @@ fn build(dir: &Path, spec: &LabSpec) -> Result<()> {
     let inits: Vec<(u8, ProcessId)> =
         topology::slots(spec).zip(waiting[1..].iter().map(|init| init.id)).collect();
     config::write(dir, spec)?;
+    for name in (1..=spec.nodes).filter(|_| spec.systemd).map(node_name) {
+        systemd::install(&dir.join(&name), &name, &dir.join(format!("log/{name}.log")))?;
+    }
     init::release(waiting)?;
     spaces::within(switch, NETWORK, || topology::ip_batch(&topology::bridges(spec)))??;
     wire(spec, switch, &inits)

@@ -24,7 +24,7 @@ use crate::{
         clock::boottime_ns,
         packet::PacketSocket,
         process::{ProcessId, ProcessState},
-        spaces::{self, ALL, NETWORK},
+        spaces::{self, ALL, ALL_OF_SERVER, NETWORK},
     },
 };
 
@@ -125,7 +125,7 @@ impl Node<'_> {
         self.home().join("var")
     }
 
-    /// The folder of its control group, the same inside and outside.
+    /// The folder of its control group, the same inside and outside unless the node has systemd.
     pub fn cgroup(&self) -> Result<PathBuf> {
         cgroups::group(&self.home()).context("there are no control groups of version 2")
     }
@@ -142,7 +142,8 @@ impl Node<'_> {
 
     /// Runs a command inside. Whatever is still running there at `lab down` or at a reboot is killed.
     pub fn spawn(&self, command: &mut Command) -> Result<Child> {
-        let child = spaces::within(self.init()?, ALL, || command.spawn());
+        let namespaces = if self.has_systemd() { ALL_OF_SERVER } else { ALL };
+        let child = spaces::within(self.init()?, namespaces, || command.spawn());
         let child = child.with_context(|| format!("cannot enter {}", self.name))?;
         child.with_context(|| format!("{}: cannot run {:?}", self.name, command.get_program()))
     }
@@ -228,7 +229,11 @@ impl Node<'_> {
         let env: Vec<_> = options.env.iter().cloned().chain(clock).chain(speaks).chain(without).collect();
         super::timeouts::record(self)?;
         let stamp_ns = boottime_ns();
-        launch(self, &line, &env, log, |daemon| state::save(&self.home().join("daemon.json"), &daemon))?;
+        if self.has_systemd() {
+            self.start_unit(&line, &env)?;
+        } else {
+            launch(self, &line, &env, log, |daemon| state::save(&self.home().join("daemon.json"), &daemon))?;
+        }
         Ok(stamp_ns)
     }
 
@@ -261,8 +266,11 @@ impl Node<'_> {
         Ok(())
     }
 
-    /// The daemon as it was last started, dead or alive.
+    /// The daemon as it was last started, dead or alive. Under systemd, the one that runs.
     pub fn daemon(&self) -> Result<Option<ProcessId>> {
+        if self.has_systemd() {
+            return self.unit_daemon();
+        }
         state::load_if_there(&self.home().join("daemon.json"))
     }
 
@@ -271,8 +279,9 @@ impl Node<'_> {
         Ok(self.daemon()?.map_or(ProcessState::Dead, ProcessId::state))
     }
 
-    /// SIGKILL to the daemon. Returns the stamp.
+    /// SIGKILL to the daemon, which stays dead; after [`Node::signal`], systemd would restart it. Returns the stamp.
     pub fn kill(&self) -> Result<u64> {
+        self.allow_daemon(false)?;
         self.signal(Signal::KILL)
     }
 
@@ -311,8 +320,10 @@ impl Node<'_> {
 
     /// SIGTERM to the daemon, and waits for its end. Returns the stamp of the signal.
     pub fn stop(&self, patience: Duration) -> Result<u64> {
+        let daemon: Option<ProcessId> = self.daemon()?;
+        self.allow_daemon(false)?;
         let stamp_ns = self.signal(Signal::TERM)?;
-        let gone = self.daemon()?.is_none_or(|daemon| daemon.wait_dead(patience));
+        let gone = daemon.is_none_or(|daemon| daemon.wait_dead(patience));
         ensure!(gone, "the daemon of {} still runs {patience:?} after SIGTERM", self.name);
         Ok(stamp_ns)
     }

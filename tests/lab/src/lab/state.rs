@@ -7,6 +7,7 @@
 //!                              n1/crashed       there between a crash and the next start
 //!                              n1/etc, n1/var   /etc/ringbeat and /var/lib/ringbeat of the node
 //!                              n1/fs            its files of Corosync and Pacemaker, if any
+//!                              n1/system        its units and other files of systemd, if any
 //!                              log/n1.log       what its daemons wrote
 //! ```
 //!

@@ -15,6 +15,16 @@ pub(crate) const ALL: ThreadNameSpaceType = ThreadNameSpaceType::NETWORK
     .union(ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME)
     .union(ThreadNameSpaceType::PROCESS_ID);
 
+/// The same for a node with systemd.
+pub(crate) const ALL_OF_SERVER: ThreadNameSpaceType =
+    ALL.union(ThreadNameSpaceType::INTER_PROCESS_COMMUNICATION).union(ThreadNameSpaceType::CONTROL_GROUP);
+
+/// Gives the calling thread its own IPC, and makes its cgroup the root of those that it sees.
+pub(crate) fn unshare_ipc_and_cgroup() -> io::Result<()> {
+    // SAFETY: only CLONE_FILES makes this call unsafe.
+    Ok(unsafe { unshare_unsafe(UnshareFlags::NEWIPC | UnshareFlags::NEWCGROUP) }?)
+}
+
 /// Runs `work` in namespaces of the process `of`.
 pub(crate) fn within<T: Send>(
     of: ProcessId,
