@@ -306,7 +306,7 @@ fn what_is_handed_over_is_taken_off_if_nobody_knows_it() {
     let there = ground.ip("-o address show dev svc0");
     let gates = ground.cgroup_gates();
     let gate = daemon.ask("gate");
-    assert_eq!(gates.len(), if gate == "Ok(())" { 2 } else { 0 }, "{gate}: {gates:?}");
+    assert_eq!(gates.len(), if gate == "Ok(())" { 3 } else { 0 }, "{gate}: {gates:?}");
     let mut client = Client::connect(&ground.folder.path().join("control.sock")).expect("it answers");
     client.handover(20_000).expect("announced");
     daemon.end(Signal::TERM);

@@ -74,7 +74,7 @@ pub(crate) fn passes_out(ctx: &TcContext) -> bool {
     }
 }
 
-/// Whether the sender is a service that has been stopped, or has lost its lease, since the packet passed the cgroup's gate.
+/// Whether the sender is a service that has been stopped, or has no lease.
 #[inline(always)]
 fn is_from_former_service(ctx: &TcContext) -> bool {
     match service_queue::sender(ctx.skb.skb) {
@@ -151,7 +151,6 @@ pub(crate) fn passes_cgroup(ctx: &SkBuffContext) -> bool {
     if ifindex == maps::LOOPBACK {
         return true;
     }
-    service_queue::learn_level(ctx.skb.skb);
     passes_gate(SERVICE_GATE, clock::now_ns(), None)
 }
 

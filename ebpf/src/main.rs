@@ -22,14 +22,15 @@ mod obituary;
 mod ordered;
 mod packet;
 mod service_queue;
+mod socket_options;
 mod test_session;
 mod trace;
 mod virtual_mac;
 
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action};
 use aya_ebpf::helpers::generated::bpf_redirect;
-use aya_ebpf::macros::{cgroup_skb, classifier, raw_tracepoint, xdp};
-use aya_ebpf::programs::{RawTracePointContext, SkBuffContext, TcContext, XdpContext};
+use aya_ebpf::macros::{cgroup_skb, cgroup_sockopt, classifier, raw_tracepoint, xdp};
+use aya_ebpf::programs::{RawTracePointContext, SkBuffContext, SockoptContext, TcContext, XdpContext};
 use ringbeat_common::drops::Drop;
 use ringbeat_common::limits::QUEUE_PRIORITY;
 use ringbeat_common::trace::Verdict;
@@ -129,6 +130,12 @@ pub(crate) fn gate_local(ctx: TcContext) -> i32 {
 #[cgroup_skb]
 pub(crate) fn gate_cgroup(ctx: SkBuffContext) -> i32 {
     gate::passes_cgroup(&ctx) as i32
+}
+
+/// On the same cgroups: the socket options that would lead around the gates on interfaces.
+#[cgroup_sockopt(setsockopt)]
+pub(crate) fn gate_options(ctx: SockoptContext) -> i32 {
+    socket_options::admit(&ctx) as i32
 }
 
 /// Starts the expiry timer, or hands it to this program after a replacement; run by the daemon, never attached.

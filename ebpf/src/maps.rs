@@ -94,15 +94,18 @@ pub(crate) static MACS: HashMap<[u32; 5], AddressKey, { 2 * VIRTUAL_MACS_MAX }> 
 /// When the last probe arrived from the node whose beat this node follows. Written by the XDP program.
 #[btf_map]
 static LEADER_BEAT: Array<u64, 1, MAPPED> = Array::new();
-/// The id of the cgroup that has the gate of services, written by the daemon; and its level, written by that gate.
+/// The ids of the cgroups that have the gate of services; 0 for a free place. Written by the daemon.
 #[btf_map]
-pub(crate) static SERVICE_CGROUP: Array<[u64; 2], 1, MAPPED> = Array::new();
+pub(crate) static GATED_CGROUPS: Array<[u64; 8], 1, MAPPED> = Array::new();
 /// The ids of the cgroups in which services ran until their stop. Written by the daemon.
 #[btf_map]
 pub(crate) static STOPPED_CGROUPS: HashMap<u64, u8, 4096, NO_PREALLOC> = HashMap::new();
 /// The end of a benchmark's silence; 0 for none. Written by the daemon.
 #[btf_map]
 static SILENCE: Array<u64, 1, MAPPED> = Array::new();
+/// To the freezer of services: the times at which a daemon has exited. Its size is the largest page of arm64.
+#[btf_map]
+pub(crate) static DAEMON_EXITS: RingBuf<u64, 65536> = RingBuf::new();
 /// To the daemon.
 #[btf_map]
 pub(crate) static EVENTS: RingBuf<Event, EVENT_RING_BYTES> = RingBuf::new();

@@ -231,7 +231,7 @@ impl Former {
 }
 
 /// The path of the cgroup with this id.
-pub(crate) fn path_of(id: u64) -> io::Result<PathBuf> {
+pub fn path_of(id: u64) -> io::Result<PathBuf> {
     let mounts: String = fs::read_to_string("/proc/self/mountinfo")?;
     let mount: PathBuf = mount_point(&mounts).ok_or_else(|| io::Error::other(CgroupError::NotMounted))?;
     let folder: OwnedFd = open_cgroup(File::open(mount)?.as_fd(), id)?;

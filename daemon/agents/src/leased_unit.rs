@@ -74,7 +74,10 @@ impl<'a> LeasedUnit<'a> {
     /// Precedes each action, also of a unit that the lease does not protect any more. An error means that nothing was started.
     pub(crate) async fn before_action(&self, order: &Order) -> Result<(), Refusal> {
         match (order.action, order.is_gated) {
-            (Action::Start, true) => until_answered(order.timeout, || self.enter_slice()).await?,
+            (Action::Start, true) => {
+                self.home.orphans.await_observer().await;
+                until_answered(order.timeout, || self.enter_slice()).await?;
+            }
             (Action::Start, false) => self.leave_slice().await,
             // A start that has timed out has not noted its cgroup.
             (Action::Stop, _) if self.drop_in().exists() => drop(self.is_gated().await),
@@ -165,6 +168,10 @@ impl<'a> LeasedUnit<'a> {
         let gate = self.settings.slice_gate.as_ref().ok_or_else(|| io::Error::other("this node has no gate"));
         gate.and_then(|gate| gate.attach(&path_of(id)?))
             .map_err(|error| (Code::Installed, format!("cannot attach the gate to {SLICE}: {error}")))?;
+        // systemd uses the cgroup of an earlier run again if it could not remove it, and that one's packets are being dropped.
+        if let Ok(cgroup) = path_of(id).and_then(|slice| Cgroup::open(slice.join(name))) {
+            self.home.orphans.note_once(&cgroup);
+        }
         let (variable, value) = crate::login_session::NO_SESSION;
         self.drop_in()
             .write(&format!("[Service]\nSlice={SLICE}\nEnvironment={variable}={value}\n"))

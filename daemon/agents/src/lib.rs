@@ -55,7 +55,7 @@ use std::thread::JoinHandle;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 
 pub use self::agent::shutdown_order::ShutdownOrder;
-pub use self::cgroup::{CgroupError, Former, Tree};
+pub use self::cgroup::{CgroupError, Former, Tree, path_of as cgroup_path};
 pub use self::check::{Check, REACH_MAX};
 pub use self::checksum::internet_checksum;
 pub use self::foreign::{ForeignDaemon, describe_fence_agent, describe_ocf_agent};

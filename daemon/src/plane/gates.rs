@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError};
+use ringbeat_agents::SliceGate as _;
 use ringbeat_common::lease;
 use ringbeat_common::limits::{GATES_MAX, PASS_ROWS, SHUT_GATE};
 use ringbeat_common::maps::{AddressKey, Desired, GateLog, Latch, LeaseTable, Node, ipv4_key, latch};
@@ -23,7 +24,7 @@ use super::lease::{LeaseCells, LeaseMemory};
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, Loaded, chain};
 use super::logs::GateLogs;
 use super::macs::MacTable;
-use super::pins::{GATE_CGROUP, MARKED, Pins};
+use super::pins::{GATE_CGROUP, GATE_OPTIONS, MARKED, Pins};
 use super::service_cgroups::ServiceCgroups;
 use super::slice_gate::SliceProgram;
 use super::variant;
@@ -129,7 +130,7 @@ impl KernelGates {
         support.note(Feature::CrashEvidence, evidence);
         let programs = gate_programs(&loaded, pins);
         support.note(Feature::AddressGate, programs.clone());
-        support.note(Feature::ServiceGate, loaded.has(GATE_CGROUP));
+        support.note(Feature::ServiceGate, loaded.has(GATE_CGROUP).and(loaded.has(GATE_OPTIONS)));
         support.note(Feature::ServiceGate, crate::sys::old_kernel::check_socket_matching());
         if programs.as_ref().is_ok_and(|programs| programs.need_filters()) {
             support.note::<()>(Feature::Tcx, Err("this kernel has no tcx links".to_owned()));
@@ -150,7 +151,7 @@ impl KernelGates {
                 .and_then(MacTable::new)
                 .map_err(map_error("MACS"))?,
             service_cgroups: Arc::new(ServiceCgroups::new(
-                mapped(&mut loaded, "SERVICE_CGROUP", 1)?,
+                mapped(&mut loaded, "GATED_CGROUPS", 1)?,
                 HashMap::try_from(loaded.take("STOPPED_CGROUPS")?).map_err(map_error("STOPPED_CGROUPS"))?,
             )),
             own_addresses: Vec::new(),
@@ -301,14 +302,25 @@ impl KernelGates {
 
     /// See [`super::Plane::gate_services`].
     pub fn gate_services(&mut self, cgroup: &Path) -> Result<(), LoadError> {
-        let id: u64 = self.loaded.attach_cgroup_gate(cgroup, self.pins.as_ref())?;
-        self.service_cgroups.set_gated(id);
-        Ok(())
+        self.loaded.attach_cgroup_gate(cgroup, self.pins.as_ref())?;
+        if self.pins.is_none() {
+            return Ok(());
+        }
+        let program: SliceProgram = self.slice_program().map_err(LoadError::Unsupported)?;
+        program.attach(cgroup).and_then(|()| program.renew()).map_err(|error| LoadError::Attach {
+            name: GATE_CGROUP,
+            interface: cgroup.display().to_string(),
+            why: error.to_string(),
+        })
     }
 
     /// The same gate, for the agents' thread to attach to the slice of systemd units.
     pub fn slice_program(&self) -> Result<SliceProgram, String> {
-        self.loaded.interface_program(GATE_CGROUP, self.pins.as_ref()).map(SliceProgram)
+        Ok(SliceProgram {
+            packets: self.program(GATE_CGROUP)?,
+            options: self.program(GATE_OPTIONS)?,
+            cgroups: Arc::clone(&self.service_cgroups),
+        })
     }
 
     /// See [`super::Plane::gate_log`].

@@ -31,11 +31,15 @@ use rustix::process::geteuid;
 use thiserror::Error;
 
 use super::filter::{CLSACT, TcFilter, remove_unused_qdisc};
-use super::service_cgroups::STOPPED_CGROUPS_MAX;
+use super::service_cgroups::{GATED_CGROUPS_MAX, STOPPED_CGROUPS_MAX};
 use crate::sys::bpf;
 
 /// The gate of leased services.
 pub(super) const GATE_CGROUP: &str = "gate_cgroup";
+/// The program beside it, for socket options.
+pub(super) const GATE_OPTIONS: &str = "gate_options";
+/// The size of the ring buffer `DAEMON_EXITS`.
+const DAEMON_EXITS_BYTES: usize = 65536;
 /// A note beside the pins: every floating IP on this node has Ringbeat's mark. Release 0.1 sets no mark, and removes the note.
 pub(super) const MARKED: &str = "marked";
 /// A folder beside that of the pins, with a second name of `DESIRED_MORE` as long as that map is in use. Release 0.1 would
@@ -47,7 +51,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 29] = [
+const LAYOUT: [(&str, usize, usize); 30] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -70,9 +74,10 @@ const LAYOUT: [(&str, usize, usize); 29] = [
     ("MACS", size_of::<AddressKey>(), 2 * VIRTUAL_MACS_MAX),
     ("TESTS", size_of::<TestRow>(), TEST_ROWS),
     ("LEADER_BEAT", size_of::<u64>(), 1),
-    ("SERVICE_CGROUP", size_of::<[u64; 2]>(), 1),
+    ("GATED_CGROUPS", size_of::<[u64; GATED_CGROUPS_MAX]>(), 1),
     ("STOPPED_CGROUPS", 1, STOPPED_CGROUPS_MAX),
     ("EVENTS", 0, EVENT_RING_BYTES),
+    ("DAEMON_EXITS", 0, DAEMON_EXITS_BYTES),
     ("ALARM", 16, 1),
     ("SILENCE", size_of::<u64>(), 1),
     ("TRACE", size_of::<u64>(), TRACE_WORDS),
@@ -335,10 +340,7 @@ impl Pins {
     /// The cgroups that a former daemon of a cluster had put the gate on and in which something runs: it has to stay
     /// there. Before them come the drop-ins of units, which systemd may restart at any time.
     pub fn gated_services(bpffs: &Path, cluster: &str) -> Vec<PathBuf> {
-        let folders = fs::read_dir(home(bpffs, cluster)).into_iter().flatten().flatten();
-        let pins = folders.flat_map(|folder| fs::read_dir(folder.path()).into_iter().flatten().flatten());
-        let ids = pins.filter_map(|pin| gated_cgroup(pin.file_name().to_str()?));
-        let ids: BTreeSet<u64> = ids.collect();
+        let ids: BTreeSet<u64> = Self::gated_cgroups(bpffs, cluster);
         let drop_ins: Vec<PathBuf> =
             if ids.is_empty() { Vec::new() } else { ringbeat_agents::leased_drop_ins() };
         let running = ids.into_iter().filter_map(|id| match Former::find(id) {
@@ -346,6 +348,13 @@ impl Pins {
             Former::Empty | Former::Gone => None,
         });
         drop_ins.into_iter().chain(running).collect()
+    }
+
+    /// The ids of the cgroups that any daemon of a cluster has put the gate on.
+    pub fn gated_cgroups(bpffs: &Path, cluster: &str) -> BTreeSet<u64> {
+        let folders = fs::read_dir(home(bpffs, cluster)).into_iter().flatten().flatten();
+        let pins = folders.flat_map(|folder| fs::read_dir(folder.path()).into_iter().flatten().flatten());
+        pins.filter_map(|pin| gated_cgroup(pin.file_name().to_str()?)).collect()
     }
 
     /// Removes whatever is pinned for a cluster, of any ABI, and whoever made it.

@@ -18,14 +18,14 @@ use std::{fs, panic, thread};
 use aya::Ebpf;
 use aya::maps::{Map, MapData, MapError, MapInfo};
 use aya::programs::{
-    CgroupSkb, CgroupSkbAttachType, Program, ProgramError, ProgramInfo, RawTracePoint, SchedClassifier, Xdp,
+    CgroupSkb, CgroupSkbAttachType, CgroupSockopt, CgroupSockoptAttachType, Program, ProgramError, ProgramInfo, RawTracePoint, SchedClassifier, Xdp,
 };
 use aya_obj::programs::XdpAttachType;
 use sha2::{Digest, Sha256};
 
 use super::features::{Feature, is_pretended_missing};
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, chain};
-use super::pins::{GATE_CGROUP, Pins};
+use super::pins::{GATE_CGROUP, GATE_OPTIONS, Pins};
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -33,12 +33,13 @@ enum Kind {
     Classifier,
     Tracepoint,
     Cgroup,
+    SocketOptions,
 }
 
 /// The verifier reads this one beside the others.
 const LONGEST: &str = "heartbeat";
 /// All programs, each with the feature that it is part of. One that the kernel refuses costs only that feature.
-const PROGRAMS: [(&str, Kind, Feature); 12] = [
+const PROGRAMS: [(&str, Kind, Feature); 13] = [
     (LONGEST, Kind::Xdp, Feature::Xdp),
     ("heartbeat_tc", Kind::Classifier, Feature::Xdp),
     ("egress", Kind::Classifier, Feature::Xdp),
@@ -48,6 +49,7 @@ const PROGRAMS: [(&str, Kind, Feature); 12] = [
     (GATE_IN, Kind::Classifier, Feature::AddressGate),
     (GATE_LOCAL, Kind::Classifier, Feature::AddressGate),
     (GATE_CGROUP, Kind::Cgroup, Feature::ServiceGate),
+    (GATE_OPTIONS, Kind::SocketOptions, Feature::ServiceGate),
     ("register", Kind::Tracepoint, Feature::CrashEvidence),
     ("obituary", Kind::Tracepoint, Feature::CrashEvidence),
     ("obituary_exec", Kind::Tracepoint, Feature::CrashEvidence),
@@ -177,6 +179,7 @@ fn open(kind: Kind, path: &Path) -> Result<Program, ProgramError> {
         Kind::Tracepoint => RawTracePoint::from_pin(path).map(Program::RawTracePoint),
         // It was loaded for both directions.
         Kind::Cgroup => CgroupSkb::from_pin(path, CgroupSkbAttachType::Egress).map(Program::CgroupSkb),
+        Kind::SocketOptions => CgroupSockopt::from_pin(path, CgroupSockoptAttachType::Set).map(Program::CgroupSockopt),
     }
 }
 
@@ -217,6 +220,7 @@ fn load_in_turn(programs: Vec<(&'static str, &mut Program)>) -> Refusals {
             Program::SchedClassifier(program) => program.load(),
             Program::RawTracePoint(program) => program.load(),
             Program::CgroupSkb(program) => program.load(),
+            Program::CgroupSockopt(program) => program.load(),
             _ => Err(ProgramError::UnexpectedProgramType),
         };
         if let Err(source) = loaded {

@@ -1,21 +1,25 @@
-//! The cgroups by which the gates on interfaces recognise the queued packets of services. See `ebpf/src/service_queue.rs`.
+//! The cgroups by which the gates on interfaces recognise the packets of services. See `ebpf/src/service_queue.rs`.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use aya::maps::{HashMap, MapData};
-use ringbeat_agents::CgroupObserver;
+use ringbeat_agents::{CgroupObserver, Former};
 
 use crate::sys::mapped::Mapped;
 
 /// The size of the map `STOPPED_CGROUPS`.
 pub(super) const STOPPED_CGROUPS_MAX: usize = 4096;
 
-/// The maps `SERVICE_CGROUP` and `STOPPED_CGROUPS`.
+/// The ids in the map `GATED_CGROUPS`. A node has two, and a further one for each other cgroup that a daemon was started in.
+pub(super) const GATED_CGROUPS_MAX: usize = 8;
+
+/// The maps `GATED_CGROUPS` and `STOPPED_CGROUPS`.
 #[derive(Debug)]
 pub struct ServiceCgroups {
-    gated: Mapped<[u64; 2]>,
+    gated: Mapped<[u64; GATED_CGROUPS_MAX]>,
     stopped: Mutex<StoppedCgroups>,
     has_interface_gates: AtomicBool,
 }
@@ -28,7 +32,7 @@ struct StoppedCgroups {
 }
 
 impl ServiceCgroups {
-    pub(super) fn new(gated: Mapped<[u64; 2]>, map: HashMap<MapData, u64, u8>) -> Self {
+    pub(super) fn new(gated: Mapped<[u64; GATED_CGROUPS_MAX]>, map: HashMap<MapData, u64, u8>) -> Self {
         let mut ids: Vec<u64> = map.keys().map_while(Result::ok).collect();
         ids.sort_unstable();
         Self {
@@ -43,9 +47,21 @@ impl ServiceCgroups {
         self.has_interface_gates.store(true, Ordering::Release);
     }
 
-    /// Names the cgroup that has the gate of services.
-    pub(super) fn set_gated(&self, id: u64) {
-        self.gated.word(0, 0).store(id, Ordering::SeqCst);
+    /// Adds a cgroup that has the gate of services. Sockets outlive their cgroup, so a removed one stays until its place is needed.
+    pub(super) fn add_gated(&self, id: u64) -> io::Result<()> {
+        let places: &[AtomicU64] = self.gated.words();
+        let id_at = |place: &&AtomicU64| place.load(Ordering::SeqCst);
+        if places.iter().any(|place| id_at(&place) == id) {
+            return Ok(());
+        }
+        let is_free = |place: &&AtomicU64| id_at(place) == 0 || Former::find(id_at(place)) == Former::Gone;
+        let place: &AtomicU64 = places.iter().filter(is_free).min_by_key(id_at).ok_or_else(|| {
+            io::Error::other(format!(
+                "{GATED_CGROUPS_MAX} cgroups have the gate already; stop the daemon, and run `ringbeatd --clear-pins`"
+            ))
+        })?;
+        place.store(id, Ordering::SeqCst);
+        Ok(())
     }
 }
 

@@ -97,16 +97,23 @@ pub fn attach(program: BorrowedFd<'_>, ifindex: u32, hook: Hook) -> io::Result<O
     unsafe { call(bpf_cmd::BPF_LINK_CREATE, &mut attr).map(|fd| OwnedFd::from_raw_fd(fd)) }
 }
 
-/// Attaches a program to the outgoing or incoming packets of a cgroup, for as long as the returned link is open or pinned.
-pub fn attach_to_cgroup(
-    program: BorrowedFd<'_>,
-    cgroup: BorrowedFd<'_>,
-    is_egress: bool,
-) -> io::Result<OwnedFd> {
-    let attach_type: bpf_attach_type = if is_egress {
-        bpf_attach_type::BPF_CGROUP_INET_EGRESS
-    } else {
-        bpf_attach_type::BPF_CGROUP_INET_INGRESS
+/// Where on a cgroup a program runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CgroupHook {
+    /// Packets that its IP sockets receive.
+    Ingress,
+    /// Packets that they send.
+    Egress,
+    /// setsockopt(2) on any of its sockets.
+    SetOption,
+}
+
+/// Attaches a program to a cgroup, for as long as the returned link is open or pinned.
+pub fn attach_to_cgroup(program: BorrowedFd<'_>, cgroup: BorrowedFd<'_>, hook: CgroupHook) -> io::Result<OwnedFd> {
+    let attach_type: bpf_attach_type = match hook {
+        CgroupHook::Ingress => bpf_attach_type::BPF_CGROUP_INET_INGRESS,
+        CgroupHook::Egress => bpf_attach_type::BPF_CGROUP_INET_EGRESS,
+        CgroupHook::SetOption => bpf_attach_type::BPF_CGROUP_SETSOCKOPT,
     };
     let mut attr = zeroed();
     attr.link_create.__bindgen_anon_1.prog_fd = number(program);

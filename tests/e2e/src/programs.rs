@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// What a daemon needs of programs.
-const NEEDED: usize = 12;
+const NEEDED: usize = 13;
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "pins/programs_kept", needs: ALL, timeout: TIMEOUT, run: kept },
