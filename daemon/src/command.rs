@@ -13,6 +13,7 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use crate::discovery::{self, Ending};
 use crate::exit::{Exit, Refusal};
+use crate::freezer::{self, process::FreezerArguments};
 use crate::network::nic::{ProbeRequest, list_ports, probe_ports};
 use crate::plane::features;
 use crate::source;
@@ -77,6 +78,9 @@ struct Arguments {
     /// The daemon's own child process, which validates one proposal.
     #[arg(long, hide = true)]
     validate_proposal: bool,
+    /// The daemon's own child process, which freezes services while they have no lease.
+    #[arg(long, hide = true, exclusive = true, value_name = "REALTIME:CLUSTER:CGROUP")]
+    freeze_services: Option<FreezerArguments>,
 }
 
 /// Reads the arguments, starts, runs until told to stop.
@@ -98,6 +102,9 @@ pub fn run() -> ExitCode {
         return print_json(probe_ports(request, &arguments.port));
     }
     abort_on_panic();
+    if let Some(arguments) = &arguments.freeze_services {
+        return freezer::process::run(arguments);
+    }
     realtime::prepare_heaps();
     ringbeat_agents::remember_limits();
     let chosen = match corosync_conf::choose(arguments.corosync_conf.as_ref().unwrap_or(&arguments.config)) {

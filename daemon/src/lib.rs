@@ -18,6 +18,7 @@ mod discovery;
 pub mod electorate;
 pub mod exit;
 pub mod failover;
+pub mod freezer;
 pub mod frontend;
 mod identity;
 pub mod incarnation;

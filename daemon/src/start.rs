@@ -31,6 +31,7 @@ use crate::discovery;
 use crate::electorate::Kept;
 use crate::exit::{Exit, Refusal};
 use crate::failover::{self, Homes, Host, RestartFiles, Seat};
+use crate::freezer::Freezer;
 use crate::identity::{self, ClusterIdentity};
 use crate::incarnation;
 use crate::keys::{KeySource, Keys};
@@ -162,7 +163,7 @@ fn start_daemon(
         attach_address_gates(&config, &mut plane, &network.interfaces);
     }
     let homes = homes(&config, &mut plane, others.as_ref(), &mut support);
-    let cgroups = homes.cgroups.clone();
+    let (cgroups, freezer) = (homes.cgroups.clone(), homes.freezer.clone());
     let inherited = match &plane {
         // Who cannot look after the gates goes on with nothing.
         Plane::Kernel(kernel) if others.is_some() && kernel.adopted().is_some() => {
@@ -343,7 +344,7 @@ fn start_daemon(
     let threads =
         Threads { inbox: main_inbox, asks: asks.queue, stop, ring, failover: door, corosync, pacemaker };
     let files = StateFiles { reserve, electorate, standing, clean_note, quiet_until_ns };
-    let kernel = KernelPort::new(plane, identity, Arc::clone(&network.set), book);
+    let kernel = KernelPort::new(plane, identity, Arc::clone(&network.set), book, freezer);
     Runtime::open((info, threads, files), (kernel, network, keys), (holder, &kept), journal)
 }
 
@@ -400,6 +401,7 @@ fn homes(config: &Config, plane: &mut Plane, others: Option<&Others>, support: &
             gate: Err("a witness runs no services".to_owned()),
             slice_gate: None,
             interface_gates: None,
+            freezer: None,
         };
     }
     let tree = Tree::find(&cgroup_name(config)).map_err(|error| chain(&error));
@@ -413,13 +415,29 @@ fn homes(config: &Config, plane: &mut Plane, others: Option<&Others>, support: &
     tree.iter().for_each(Tree::close_orphans);
     let leased = tree.as_ref().map(Tree::leased).map_err(String::clone);
     let gate = support.has(Feature::ServiceGate).and(leased).and_then(|leased| plane.gate_services(&leased));
+    let freezer = tree
+        .as_ref()
+        .ok()
+        .filter(|_| gate.is_ok() && others.is_some())
+        .map(|tree| Freezer::new(config, tree));
+    let (gate, freezer) = match freezer.transpose() {
+        Ok(freezer) => (gate, freezer),
+        Err(error) => (Err(format!("cannot create an eventfd: {error}")), None),
+    };
+    // What an earlier daemon has left may get no action for a long time.
+    if let Some((others, freezer)) = others.zip(freezer.as_ref())
+        && !Pins::gated_services(Path::new(BPFFS), config.cluster().name()).is_empty()
+    {
+        others.starter().start();
+        freezer.start();
+    }
     if let Err(why) = &gate {
         tracing::info!(why, "this node cannot run lease-protected services");
     }
     support.note(Feature::ServiceGate, gate.clone());
     let slice_program = plane.gates().and_then(|gates| gates.slice_program().ok());
     let slice_gate = slice_program.map(|program| Arc::new(program) as Arc<dyn SliceGate>);
-    Homes { cgroups: tree.ok(), gate, slice_gate, interface_gates: others.map(Others::starter) }
+    Homes { cgroups: tree.ok(), gate, slice_gate, interface_gates: others.map(Others::starter), freezer }
 }
 
 /// The thread that holds addresses, if there can be any.

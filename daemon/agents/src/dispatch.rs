@@ -185,7 +185,7 @@ impl Desk {
         tokio::task::spawn_local(async move {
             let outcome = tokio::select! {
                 biased;
-                _turn = lane.turn.lock() => desk.carry_out(&lane, &order, recall.called()).await,
+                _turn = lane.turn.lock() => crate::freeze::carry_out(&desk, &lane, &order, recall.called()).await,
                 () = recall.called() => desk.cancelled(&order),
             };
             lane.interrupting.send_modify(|count| *count -= interrupts);

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::cgroup::{Cgroup, KILL_PATIENCE, Tree, parent_of, populated};
+use crate::freeze::FreezeWatch;
 use crate::orphans::Orphans;
 use crate::run::AT_WORK;
 use crate::service::rivals::CheckRivals;
@@ -29,6 +30,7 @@ pub(crate) struct Home {
     pub(crate) check: Mutex<()>,
     pub(crate) orphans: Orphans,
     pub(crate) rivals: CheckRivals,
+    pub(crate) freeze: FreezeWatch,
 }
 
 struct Places {
@@ -62,6 +64,7 @@ impl Home {
             check: Mutex::new(()),
             orphans,
             rivals: CheckRivals::default(),
+            freeze: FreezeWatch::new(tree),
         }
     }
 

@@ -23,6 +23,7 @@ mod checksum;
 mod dispatch;
 mod exit_watch;
 mod foreign;
+mod freeze;
 mod home;
 mod kill_fallback;
 mod leased_agent;
@@ -59,6 +60,8 @@ pub use self::cgroup::{CgroupError, Former, Tree, path_of as cgroup_path};
 pub use self::check::{Check, REACH_MAX};
 pub use self::checksum::internet_checksum;
 pub use self::foreign::{ForeignDaemon, describe_fence_agent, describe_ocf_agent};
+pub use self::freeze::cgroups::FreezableCgroups;
+pub use self::freeze::{FreezeState, FreezeWatch};
 pub use self::leased_unit::{
     SLICE as LEASED_SLICE, SliceGate, is_unit_gated, lease_objection, leased_drop_ins,
 };

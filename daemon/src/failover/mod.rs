@@ -38,6 +38,7 @@ pub(crate) use self::roster::roster_of;
 pub use self::saved::RestartFiles;
 pub(crate) use self::starts::Starts;
 use self::worker::Worker;
+use crate::freezer::Freezer;
 use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, StateDoor};
 use crate::meter::Meter;
 use crate::network::InterfaceTable;
@@ -56,6 +57,8 @@ pub struct Homes {
     pub slice_gate: Option<Arc<dyn SliceGate>>,
     /// For the gates on interfaces, which drop the queued packets of services.
     pub interface_gates: Option<GateStarter>,
+    /// Freezes services and units while their gate is shut.
+    pub freezer: Option<Freezer>,
 }
 
 /// What this machine can do for resources.

@@ -20,6 +20,7 @@ use ringbeat_core::policy::plan::Task;
 
 use super::Homes;
 use super::starts::Starts;
+use crate::freezer::Freezer;
 use crate::plane::others::GateStarter;
 use crate::sys::clock::boot_ns;
 
@@ -35,6 +36,7 @@ pub(super) struct ActionRunner {
     cgroups: Option<Tree>,
     /// None once they have been asked for.
     interface_gates: Option<GateStarter>,
+    freezer: Option<Freezer>,
     /// Since when the agents' status may be out of date, in ns.
     outdated_ns: Option<u64>,
     /// The view and the configuration of that status.
@@ -72,6 +74,7 @@ impl ActionRunner {
             cgroups,
             slice_gate,
             interface_gates: homes.interface_gates,
+            freezer: homes.freezer,
             outdated_ns: None,
             informed: None,
             environment: BTreeMap::new(),
@@ -129,6 +132,12 @@ impl ActionRunner {
             && let Some(gates) = self.interface_gates.take()
         {
             gates.start();
+        }
+        if order.is_gated
+            && act.resource.kind != Some(Kind::Ocf)
+            && let Some(freezer) = &self.freezer
+        {
+            freezer.start();
         }
         self.agents.order(order);
         // It has waited for its permission, and maintenance may have begun meanwhile.

@@ -15,13 +15,14 @@ use tokio::time::{Instant, sleep_until};
 use crate::carrier;
 use crate::messages::{FailoverDoor, FailoverMessage};
 use crate::sys::clock::boot_ns;
-use ringbeat_agents::Script;
+use ringbeat_agents::{FreezeWatch, Script};
 
 enum Job {
     /// Repeats a check until the sender of `cancelled` is dropped.
     Track {
         id: u64,
         track: Track,
+        freeze: FreezeWatch,
         cancelled: watch::Receiver<()>,
     },
     Claim(ClaimRun, watch::Receiver<()>),
@@ -36,6 +37,7 @@ enum Job {
 /// The failover thread's end of the thread.
 pub(super) struct Scripts {
     door: FailoverDoor,
+    freeze: FreezeWatch,
     thread: Option<Sender<Job>>,
     /// The tracks and claims that can be cancelled.
     tracks: BTreeMap<u64, watch::Sender<()>>,
@@ -43,15 +45,15 @@ pub(super) struct Scripts {
 }
 
 impl Scripts {
-    pub(super) const fn new(door: FailoverDoor) -> Self {
-        Self { door, thread: None, tracks: BTreeMap::new(), claims: BTreeMap::new() }
+    pub(super) const fn new(door: FailoverDoor, freeze: FreezeWatch) -> Self {
+        Self { door, freeze, thread: None, tracks: BTreeMap::new(), claims: BTreeMap::new() }
     }
 
     /// Answers with [`FailoverMessage::Tracked`] after each run.
     pub(super) fn start_track(&mut self, id: u64, track: Track) {
         let (cancel, cancelled) = watch::channel(());
         self.tracks.insert(id, cancel);
-        self.send(Job::Track { id, track, cancelled });
+        self.send(Job::Track { id, track, freeze: self.freeze.clone(), cancelled });
     }
 
     /// Answers with [`FailoverMessage::Claimed`].
@@ -112,8 +114,8 @@ fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
     let accept = async move {
         while let Some(job) = jobs.recv().await {
             match job {
-                Job::Track { id, track, cancelled } => {
-                    spawn_local(repeat(id, track, cancelled, door.clone()))
+                Job::Track { id, track, freeze, cancelled } => {
+                    spawn_local(repeat(id, track, freeze, cancelled, door.clone()))
                 }
                 Job::Claim(run, cancelled) => spawn_local(claim(run, cancelled, door.clone())),
                 Job::Notify { resource, name, script } => {
@@ -144,12 +146,22 @@ async fn claim(run: ClaimRun, mut cancelled: watch::Receiver<()>, door: Failover
     door.tell(FailoverMessage::Claimed { id: run.id, result });
 }
 
-async fn repeat(id: u64, track: Track, mut cancelled: watch::Receiver<()>, door: FailoverDoor) {
+async fn repeat(
+    id: u64,
+    track: Track,
+    freeze: FreezeWatch,
+    mut cancelled: watch::Receiver<()>,
+    door: FailoverDoor,
+) {
     loop {
         let next = Instant::now() + Duration::from_millis(track.interval_ms());
         // A running script is not interrupted, so that its timeout ends it and it is reaped.
-        let result = check(&track).await.map_or_else(CheckResult::Failed, |()| CheckResult::Passed);
-        door.tell(FailoverMessage::Tracked { id, name: track.name.clone(), result });
+        let (result, was_frozen) = freeze.observe(check(&track)).await;
+        // A script may have asked a frozen service.
+        if result.is_ok() || !was_frozen || track.interface.is_some() {
+            let result = result.map_or_else(CheckResult::Failed, |()| CheckResult::Passed);
+            door.tell(FailoverMessage::Tracked { id, name: track.name.clone(), result });
+        }
         tokio::select! {
             biased;
             _ = cancelled.changed() => return,

@@ -2,13 +2,14 @@
 
 use std::mem::offset_of;
 use std::net::IpAddr;
-use std::os::fd::AsFd as _;
-use std::path::Path;
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use aya::maps::{HashMap, Map, MapData, MapError};
+use aya::maps::{HashMap, Map, MapData, MapError, MapInfo, RingBuf};
 use ringbeat_common::lease::{self, Words as _};
-use ringbeat_common::maps::{AddressKey, Desired, Latch, LeaseTable};
+use ringbeat_common::limits::SERVICE_GATE;
+use ringbeat_common::maps::{AddressKey, Desired, Latch, LeaseTable, latch};
 
 use super::gates::key_of;
 use super::lease::LeaseCells;
@@ -65,5 +66,67 @@ impl GateReader {
     /// The epoch of the view that was installed last. It is written before that view's gates open.
     pub fn epoch(&self) -> u64 {
         LeaseCells(self.lease.words()).load(lease::VIEW)
+    }
+}
+
+/// The pinned maps that decide whether packets of services pass. A benchmark's silence counts only once the lease has expired.
+pub struct ServiceGateReader {
+    latch: Mapped<Latch>,
+    lease: Mapped<LeaseTable>,
+    exits: RingBuf<MapData>,
+    /// The pin of the lease, and the id of the map that it had.
+    pin: (PathBuf, u32),
+}
+
+impl ServiceGateReader {
+    /// None if the cluster has no pins on this node.
+    pub fn open(cluster: &str) -> Result<Option<Self>, PinError> {
+        let Some(path) = Pins::find(Path::new(BPFFS), cluster)? else { return Ok(None) };
+        Self::open_maps(&path).map(Some).map_err(|source| PinError::Unreadable { path, source })
+    }
+
+    fn open_maps(folder: &Path) -> Result<Self, MapError> {
+        let pinned = |name: &str| MapData::from_pin(folder.join(name));
+        let lease: MapData = pinned("LEASE")?;
+        Ok(Self {
+            latch: Mapped::new(pinned("LATCH")?.fd().as_fd(), 1)?,
+            lease: Mapped::new(lease.fd().as_fd(), 1)?,
+            exits: RingBuf::try_from(Map::from_map_data(pinned("DAEMON_EXITS")?)?)?,
+            pin: (folder.join("LEASE"), lease.info()?.id()),
+        })
+    }
+
+    /// None if the gate is shut. Else it stays open until then, unless the daemon exits or shuts it.
+    pub fn open_until_ns(&self, now_ns: u64) -> Option<u64> {
+        let word = |offset| self.latch.word(0, offset).load(Ordering::SeqCst);
+        let (state, restart_by_ns) =
+            (word(offset_of!(Latch, state)), word(offset_of!(Latch, handover_until_ns)));
+        let table = LeaseCells(self.lease.words());
+        if Latch::is_gone(state, restart_by_ns, now_ns) || !lease::is_open(&table, SERVICE_GATE, now_ns) {
+            return None;
+        }
+        let until_us: u64 = if table.alone_from_ns().is_some_and(|from_ns| from_ns <= now_ns) {
+            // The next view carries over one lease.
+            now_ns / 1000 + u64::from(table.installed().lease_us())
+        } else {
+            lease::until_us(&table).max(table.load(lease::GATES + 2 * SERVICE_GATE + 1))
+        };
+        let until_ns: u64 = until_us.saturating_sub(table.load(lease::SLACK_US)) * 1000;
+        Some(if state == latch::HANDED_OVER { until_ns.min(restart_by_ns) } else { until_ns })
+    }
+
+    /// Readable from the moment in which a daemon exits, until [`Self::clear_exits`].
+    pub fn exits_fd(&self) -> BorrowedFd<'_> {
+        self.exits.as_fd()
+    }
+
+    /// Empties that ring buffer.
+    pub fn clear_exits(&mut self) {
+        while self.exits.next().is_some() {}
+    }
+
+    /// Whether these are still the cluster's maps.
+    pub fn is_pinned(&self) -> bool {
+        MapInfo::from_pin(&self.pin.0).is_ok_and(|map| map.id() == self.pin.1)
     }
 }

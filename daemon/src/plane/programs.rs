@@ -18,7 +18,8 @@ use std::{fs, panic, thread};
 use aya::Ebpf;
 use aya::maps::{Map, MapData, MapError, MapInfo};
 use aya::programs::{
-    CgroupSkb, CgroupSkbAttachType, CgroupSockopt, CgroupSockoptAttachType, Program, ProgramError, ProgramInfo, RawTracePoint, SchedClassifier, Xdp,
+    CgroupSkb, CgroupSkbAttachType, CgroupSockopt, CgroupSockoptAttachType, Program, ProgramError,
+    ProgramInfo, RawTracePoint, SchedClassifier, Xdp,
 };
 use aya_obj::programs::XdpAttachType;
 use sha2::{Digest, Sha256};
@@ -179,7 +180,9 @@ fn open(kind: Kind, path: &Path) -> Result<Program, ProgramError> {
         Kind::Tracepoint => RawTracePoint::from_pin(path).map(Program::RawTracePoint),
         // It was loaded for both directions.
         Kind::Cgroup => CgroupSkb::from_pin(path, CgroupSkbAttachType::Egress).map(Program::CgroupSkb),
-        Kind::SocketOptions => CgroupSockopt::from_pin(path, CgroupSockoptAttachType::Set).map(Program::CgroupSockopt),
+        Kind::SocketOptions => {
+            CgroupSockopt::from_pin(path, CgroupSockoptAttachType::Set).map(Program::CgroupSockopt)
+        }
     }
 }
 

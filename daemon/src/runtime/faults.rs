@@ -4,20 +4,21 @@ use ringbeat_adapters::health::Obstacles;
 
 use super::Runtime;
 use crate::address::wire::mac_text;
+use crate::freezer::Freezer;
 use crate::messages::{FailoverMessage, RingMessage};
 
 /// A health report has a size limit.
 const WARNINGS_MAX: usize = 4;
 
 impl Runtime {
-    /// A missing gate, and address conflicts.
+    /// A missing gate or freezer, and address conflicts.
     pub(super) fn address_warnings(&self) -> impl Iterator<Item = String> {
         let gate: Option<String> =
             self.address_port.others.as_ref().and_then(|others| others.shared_fault().get());
         let conflicts = self.floating.conflicts(self.now_ns).map(|(address, mac)| {
             format!("address conflict: the host with MAC address {} uses {address} too", mac_text(mac))
         });
-        gate.into_iter().chain(conflicts)
+        gate.into_iter().chain(self.kernel.freezer.as_ref().and_then(Freezer::fault)).chain(conflicts)
     }
 
     /// An `[[address]]` with too short a prefix only gets a warning, because earlier releases have started with it.

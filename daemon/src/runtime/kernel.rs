@@ -12,6 +12,7 @@ use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::supervisor::Kernel;
 
 use super::address_table::AddressTable;
+use crate::freezer::Freezer;
 use crate::plane::link_set::LinkSet;
 use crate::plane::load::chain;
 use crate::plane::probe::Book;
@@ -37,11 +38,18 @@ pub struct KernelPort {
     /// The state words as the detector knows them.
     known: Vec<u64>,
     pub(super) addresses: AddressTable,
+    pub(super) freezer: Option<Freezer>,
 }
 
 impl KernelPort {
     /// The plane is still closed.
-    pub fn new(plane: Plane, identity: Identity, set: Arc<LinkSet>, book: Arc<Book>) -> Self {
+    pub fn new(
+        plane: Plane,
+        identity: Identity,
+        set: Arc<LinkSet>,
+        book: Arc<Book>,
+        freezer: Option<Freezer>,
+    ) -> Self {
         let links = set.links().iter().map(|link| link.plane()).collect();
         Self {
             plane,
@@ -53,6 +61,7 @@ impl KernelPort {
             has_released: false,
             known: vec![0; SLOTS_MAX],
             addresses: AddressTable::default(),
+            freezer,
         }
     }
 
@@ -207,8 +216,12 @@ impl Kernel for KernelPort {
     }
 
     fn say(&mut self, heard: u64, flags: u8) {
-        self.plane.say(heard, flags);
         let is_released: bool = flags & RELEASED != 0;
+        // A service in maintenance may still run, and the peers will not wait for the end of its lease.
+        if let Some(freezer) = self.freezer.as_ref().filter(|_| is_released && !self.has_released) {
+            freezer.wake();
+        }
+        self.plane.say(heard, flags);
         // The successor waits for this flag, and the next regular heartbeat may be 400 ms away.
         if is_released && !self.has_released {
             self.set.announce();

@@ -109,7 +109,11 @@ pub enum CgroupHook {
 }
 
 /// Attaches a program to a cgroup, for as long as the returned link is open or pinned.
-pub fn attach_to_cgroup(program: BorrowedFd<'_>, cgroup: BorrowedFd<'_>, hook: CgroupHook) -> io::Result<OwnedFd> {
+pub fn attach_to_cgroup(
+    program: BorrowedFd<'_>,
+    cgroup: BorrowedFd<'_>,
+    hook: CgroupHook,
+) -> io::Result<OwnedFd> {
     let attach_type: bpf_attach_type = match hook {
         CgroupHook::Ingress => bpf_attach_type::BPF_CGROUP_INET_INGRESS,
         CgroupHook::Egress => bpf_attach_type::BPF_CGROUP_INET_EGRESS,

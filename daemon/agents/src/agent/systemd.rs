@@ -268,6 +268,11 @@ impl Systemd {
         Ok(matches!(&*self.property(&path, "ActiveState").await?, "active" | "reloading"))
     }
 
+    pub(crate) async fn is_stopping(&self, unit: &str) -> Result<bool, Refusal> {
+        let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
+        Ok(self.property(&path, "ActiveState").await? == "deactivating")
+    }
+
     /// The id of a service's or a slice's cgroup; 0 if it has none. Unlike the path, it is the same in every cgroup namespace.
     pub(crate) async fn cgroup_id(&self, unit: &str) -> Result<u64, Refusal> {
         let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;

@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::Service;
-use super::look::look;
+use super::look::{FROZEN, look};
+use crate::freeze::FREEZE_POLL;
 use crate::home::Home;
 use crate::order::Code;
 
@@ -79,6 +80,12 @@ impl Health {
             let began = Instant::now();
             let seen = look(check, service, home, is_gated, service.check_patience / 2).await;
             let ended = Instant::now();
+            if seen.code == FROZEN {
+                // The time without a lease counts neither as failing nor towards a start.
+                (self.failing, self.next) = (None, ended + FREEZE_POLL);
+                self.ready_by = self.ready_by.map(|by| by + (self.next - began));
+                continue;
+            }
             self.next = ended + service.check_interval;
             if has_answered() {
                 self.ready_by = None;

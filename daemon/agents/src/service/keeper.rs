@@ -10,17 +10,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::health::Health;
-use super::look::look;
+use super::look::{FROZEN, look};
 use super::{Care, Service, log};
 use crate::Settings;
 use crate::cgroup::{Cgroup, KILL_PATIENCE, started_at};
+use crate::freeze::thaw_for_stop;
 use crate::home::Home;
 use crate::order::{Code, Report};
 use crate::process::{Exit, Process};
 use crate::teller::Teller;
 
 /// The service's cgroup, below that of the resource.
-const CGROUP: &str = "service";
+pub(crate) const CGROUP: &str = "service";
 /// So long the kernel may take to read its program.
 const START_PATIENCE: Duration = Duration::from_secs(5);
 /// Between two looks whether a service that starts is ready; twice as long each time.
@@ -270,9 +271,12 @@ impl Keeper {
                 if seen.code == Code::Success {
                     self.answered.set(pid);
                 }
-                // Its process is there: what does not answer is ill, and not absent.
-                let code = if seen.code == Code::NotRunning { Code::Generic } else { seen.code };
-                (code, seen.reason)
+                match seen.code {
+                    FROZEN => (Code::Success, String::new()),
+                    // Its process is there: what does not answer is ill, and not absent.
+                    Code::NotRunning => (Code::Generic, seen.reason),
+                    code => (code, seen.reason),
+                }
             }
         }
     }
@@ -369,7 +373,7 @@ impl Task {
                         self.stay_down();
                         changed
                     }
-                    () = sleep_until(self.start_at) => {
+                    () = self.home.freeze.await_start(self.start_at, self.is_gated && self.deaths > 0) => {
                         self.start(patience).await;
                         Ok(())
                     }
@@ -674,6 +678,7 @@ impl Task {
     async fn end(&self, process: Option<Process>, patience: Duration) -> bool {
         let Some(process) = process else { return self.clear().await };
         process.signal(Signal::from_named_raw(self.service.stop_signal).unwrap_or(Signal::TERM));
+        thaw_for_stop(&self.home, &process, patience).await;
         if timeout(patience, process.ended()).await.is_err() {
             process.signal_group(Signal::KILL);
             if timeout(KILL_PATIENCE, process.ended()).await.is_err() {

@@ -24,6 +24,9 @@ use crate::run::{Command, End, Ended, run};
 /// The program's cgroup, beside the service's.
 const CGROUP: &str = "check";
 
+/// The result of a check that says nothing, because the service was frozen for lack of a lease.
+pub(super) const FROZEN: Code = Code::Cancelled;
+
 /// Asks once. The timeout is for looks from inside this process.
 pub(super) async fn look(
     check: &Check,
@@ -32,9 +35,16 @@ pub(super) async fn look(
     is_gated: bool,
     timeout: Duration,
 ) -> Seen {
-    let seen = unnamed(check, service, home, is_gated, timeout).await;
+    let frozen = || Seen { code: FROZEN, reason: "it is frozen".to_owned(), reached: Vec::new() };
+    let seen = tokio::select! {
+        biased;
+        () = home.freeze.frozen(), if is_gated => return frozen(),
+        seen = unnamed(check, service, home, is_gated, timeout) => seen,
+    };
     if seen.code == Code::Success {
         seen
+    } else if is_gated && home.freeze.is_frozen() {
+        frozen()
     } else {
         Seen { reason: format!("check {check}: {}", seen.reason), ..seen }
     }
