@@ -10,6 +10,7 @@
 //! protection, however late any message or thread is. A member of an older release never grants.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ringbeat_common::view::View;
 
@@ -18,7 +19,7 @@ use crate::failover::watchdog_wait_ms;
 use crate::mutation::Mutation;
 use crate::node::messages::SilenceOrder;
 use crate::policy::desired::{
-    Desired, Fence, NoQuorumPolicy, OperationKind, OperationPhase, StoredOperation,
+    Desired, Fence, Kind, NoQuorumPolicy, OperationKind, OperationPhase, Resource, StoredOperation,
 };
 use crate::policy::plan::{Plan, Task};
 use crate::policy::scene::{carry_out, holders, is_promotable, settle};
@@ -56,7 +57,7 @@ pub fn silence_protection_ms(length_ms: u32, desired: &Desired) -> u64 {
 /// Adds to a new silence the resources that it would move. Also returns the node that each would move to.
 ///
 /// # Errors
-/// It would restart a resource that has a grace period, or leave one without a node.
+/// It would restart a resource that has a grace period, leave one without a node, or stall a database.
 pub fn plan_silence(
     mut operation: StoredOperation,
     desired: &Desired,
@@ -112,7 +113,61 @@ pub fn plan_silence(
     if let Some(name) = successors.keys().find(|name| has_claim(name)) {
         return refuse(format!("the provider of {name} needs longer than a silence lasts"));
     }
+    if let Some(why) = stall(desired, status, &node, &successors) {
+        return refuse(format!("{why}; name a floating IP on another node"));
+    }
     Ok((operation, successors))
+}
+
+/// Why the silence could stall the commits of a database, also on another node. It shuts every gate of `node`, so it cuts off
+/// all that runs there under the lease, and every floating IP that stays.
+fn stall(desired: &Desired, status: &Status, node: &str, moved: &BTreeMap<String, String>) -> Option<String> {
+    let running = |only_on: Option<&str>| -> Vec<Resource> {
+        let instances = status
+            .instances
+            .iter()
+            .filter(|it| it.role.is_active() && only_on.is_none_or(|node| it.node == node));
+        let resources =
+            instances.filter_map(|it| desired.resources.iter().find(|resource| resource.name == it.resource));
+        resources.map(|resource| desired.whole(resource).into_owned()).collect()
+    };
+    let (addresses, servers): (Vec<Resource>, Vec<Resource>) =
+        running(Some(node)).into_iter().partition(|resource| resource.kind == Some(Kind::Address));
+    let stays = |resource: &&Resource| !moved.contains_key(&resource.name);
+    let is_database = |resource: &&Resource| is_promotable(desired, &resource.name);
+
+    // An instance that may wait for its node is too valuable to be cut off. It may be a synchronous replica.
+    let is_leased = |resource: &Resource| {
+        desired.fence_of(resource, desired.effective_meta(resource).fence, status.pair) == Fence::Lease
+    };
+    if let Some(server) =
+        servers.iter().filter(stays).find(|it| is_leased(it) && !is_cheap(desired, &it.name))
+    {
+        return Some(format!(
+            "{} runs on {node} under the lease, so it would be cut off, and commits that need it would wait",
+            server.name
+        ));
+    }
+
+    // Replicas reach their primary by an address that follows its role, or by one that the agent is told.
+    let beside = addresses.iter().find(stays).zip(servers.iter().find(is_database));
+    let everywhere: Vec<Resource> = running(None);
+    let named = || {
+        everywhere.iter().filter(is_database).find_map(|database| {
+            Some((addresses.iter().find(|address| names_address(database, address))?, database))
+        })
+    };
+    let (address, database): (&Resource, &Resource) = beside.or_else(named)?;
+    Some(format!("{} would be cut off, and {} may replicate through it", address.name, database.name))
+}
+
+/// Whether a word in a parameter of `resource` is that floating IP, with or without a port.
+fn names_address(resource: &Resource, address: &Resource) -> bool {
+    let texts = resource.parameters.values().filter_map(|value| value.text());
+    let mut words =
+        texts.flat_map(|text| text.split(|c: char| !c.is_ascii_hexdigit() && c != '.' && c != ':'));
+    let parse = |word: &str| word.parse::<IpAddr>().ok().or_else(|| word.split_once(':')?.0.parse().ok());
+    address.address().is_some_and(|address| words.any(|word| parse(word) == Some(address)))
 }
 
 /// Whether a resource moves after any short outage, and only the lease protects it.

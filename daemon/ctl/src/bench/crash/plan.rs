@@ -7,11 +7,12 @@ use std::time::Duration;
 use ringbeat_adapters::operations::SAFER_TESTS;
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::outlook::short_list;
+use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_control::admin::{AdminAction, Operation};
 use ringbeat_control::{ClientError, ClusterSnapshot, HealthLevel, code};
 use ringbeat_core::node::admin::{RefusalReason, SILENCE_MAX_MS, plan_silence, silence_protection_ms};
-use ringbeat_core::policy::desired::{Desired, OperationKind, StoredOperation};
+use ringbeat_core::policy::desired::{Desired, Fence, OperationKind, StoredOperation};
 use ringbeat_core::policy::scene::holders;
 use serde::Serialize;
 
@@ -46,6 +47,8 @@ pub(super) struct CrashPlan {
     pub(super) moved: Vec<String>,
     /// Those that stay on the silent node, and keep running.
     pub(super) staying: Vec<String>,
+    /// Those of them that are behind a gate: floating IPs, and instances of lease-protected services.
+    pub(super) cut_off: Vec<String>,
     /// If the node really fails in a silence, it is fenced so much later than usual at most.
     pub(super) protection_ms: u64,
     /// The node of each resource that runs on only one.
@@ -137,8 +140,10 @@ impl CrashPlan {
         bystanders.sort_by_key(|name| successors.values().any(|busy| busy == name));
         let staying =
             status.instances.iter().filter(|instance| instance.node == node && instance.role.is_active());
-        let staying =
-            staying.map(|instance| instance.resource.clone()).filter(|name| !successors.contains_key(name));
+        let staying: Vec<String> = staying
+            .map(|instance| instance.resource.clone())
+            .filter(|name| !successors.contains_key(name))
+            .collect();
         Ok(Self {
             cluster: snapshot.status.cluster.clone(),
             silence_ms,
@@ -150,7 +155,8 @@ impl CrashPlan {
             address: address_of(desired, resource),
             successor: successor.clone(),
             moved: successors.keys().cloned().collect(),
-            staying: staying.collect(),
+            cut_off: staying.iter().filter(|name| has_gate(desired, name, status.pair)).cloned().collect(),
+            staying,
             protection_ms: silence_protection_ms(silence_ms, desired),
             bystanders,
             placement: placement.clone(),
@@ -178,10 +184,15 @@ impl CrashPlan {
                 short_list(self.moved.clone())
             ),
         ];
-        if !self.staying.is_empty() {
+        if !self.cut_off.is_empty() {
+            lines.push(format!("  Cut off for the whole silence: {}", short_list(self.cut_off.clone())));
+        }
+        let ungated: Vec<String> =
+            self.staying.iter().filter(|name| !self.cut_off.contains(name)).cloned().collect();
+        if !ungated.is_empty() {
             lines.push(format!(
                 "  Not restarted, but cut off where they use a floating IP: {}",
-                short_list(self.staying.clone())
+                short_list(ungated)
             ));
         }
         lines.push(format!(
@@ -190,6 +201,13 @@ impl CrashPlan {
         ));
         lines.iter().map(|line| one_line(line) + "\n").collect()
     }
+}
+
+fn has_gate(desired: &Desired, name: &str, is_pair: bool) -> bool {
+    desired.resources.iter().find(|resource| resource.name == name).is_some_and(|resource| {
+        let (whole, said) = (desired.whole(resource), ResourceIndex::new(desired).meta(name).fence);
+        whole.address().is_some() || desired.fence_of(&whole, said, is_pair) == Fence::Lease
+    })
 }
 
 fn address_of(desired: &Desired, name: &str) -> Option<IpAddr> {

@@ -93,6 +93,7 @@ pub(super) mod tests {
             successor: "n2".to_owned(),
             moved: vec!["vip".to_owned()],
             staying: vec!["db".to_owned()],
+            cut_off: Vec::new(),
             protection_ms: 9175,
             placement: BTreeMap::new(),
             bystanders: Vec::new(),
