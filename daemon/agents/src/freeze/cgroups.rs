@@ -21,7 +21,8 @@ use crate::service::keeper::CGROUP;
 
 /// On the cgroup of a service: until when its stop may run without a lease, in ms of the boot-time clock.
 const EXEMPT_UNTIL: &str = "user.ringbeat.stopping";
-/// On the gated cgroup: the id and the start time of the freezer's process.
+/// On the daemon's cgroup, and followed by the name of its tree: the id and the start time of the freezer's process. The tree itself
+/// would not do, because systemd removes it at a restart if only units run.
 const FREEZER: &str = "user.ringbeat.freezer";
 /// A killed freezer has ended within this time.
 const EXIT_WAIT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
@@ -43,7 +44,12 @@ impl FreezableCgroups {
 
     /// Kills the freezer of an earlier daemon, which leaves everything as it is, and takes its place.
     pub fn take_over(&self) {
-        if let Some([pid, started]) = numbers(&self.leased, FREEZER).as_deref()
+        let Some((tree, daemon)) = self.leased.parent().and_then(|tree| tree.file_name().zip(tree.parent()))
+        else {
+            return;
+        };
+        let attribute: String = format!("{FREEZER}.{}", tree.display());
+        if let Some([pid, started]) = numbers(daemon, &attribute).as_deref()
             && let Some(pid) = i32::try_from(*pid).ok().and_then(Pid::from_raw)
             && let Ok(former) = pidfd_open(pid, PidfdFlags::empty())
             && started_at(pid.as_raw_nonzero().get()) == Some(*started)
@@ -53,7 +59,7 @@ impl FreezableCgroups {
         }
         let own: i32 = getpid().as_raw_nonzero().get();
         let name: String = format!("{own} {}", started_at(own).unwrap_or_default());
-        let _ = setxattr(&self.leased, FREEZER, name.as_bytes(), XattrFlags::empty());
+        let _ = setxattr(daemon, attribute.as_str(), name.as_bytes(), XattrFlags::empty());
     }
 
     /// Finds the slice of units among the cgroups that have the gate.
