@@ -130,6 +130,8 @@ fn fails_over(ctx: &mut Ctx) -> Result<()> {
     shell(&node, &format!("ringbeat node maintenance {second} --wait"))?;
     node.systemctl(&["kill", "--signal=KILL", "server"])?;
     node.stop(LONG)?;
+    // A frozen unit would never listen, and would not test the gate.
+    shell(&node, "kill -STOP $(pgrep -x --runstates R,S,D ringbeat-freeze)")?;
     node.systemctl(&["restart", "server"])?;
     let listens: String = format!("ss -Htln sport {PORT} | grep -q .");
     wait("it listens", || Ok(shell(&node, &listens).is_ok()))?;
