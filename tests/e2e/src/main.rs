@@ -10,6 +10,7 @@ mod admin_operations;
 mod agent_environment;
 mod bench;
 mod bench_crash;
+mod bench_crash_databases;
 mod bench_failover;
 mod bench_peers;
 mod beside_pacemaker;
@@ -33,6 +34,7 @@ mod fencing;
 mod floating;
 mod frame;
 mod frame_trace;
+mod freezing;
 mod full_disk;
 mod gateways;
 mod grace;
@@ -67,6 +69,7 @@ mod node_commands;
 mod outages;
 mod pacemaker;
 mod pacing;
+mod packet_sockets;
 mod partial_links;
 mod pins;
 mod programs;
@@ -284,6 +287,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         outages::TESTS,
         ungated::TESTS,
         queued_packets::TESTS,
+        packet_sockets::TESTS,
+        freezing::TESTS,
         new_daemon::TESTS,
         twin::TESTS,
         twins::TESTS,
@@ -326,6 +331,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         monitoring::TESTS,
         bench::TESTS,
         bench_crash::TESTS,
+        bench_crash_databases::TESTS,
         bench_failover::TESTS,
         client_view::TESTS,
         long_timeouts::TESTS,
