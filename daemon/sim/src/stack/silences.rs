@@ -113,6 +113,28 @@ fn the_address_moves_in_a_silence_and_returns() {
 }
 
 #[test]
+fn no_node_is_silenced_whose_gates_a_database_needs() {
+    let silences = |database: &str| {
+        let text: String = format!(
+            "location = [{{ name = 'a', resource = 'ip', node = 'n0', score = 50 }}]
+            clone = [{{ name = 'dbs', of = 'db', promotable = true }}]
+            {ADDRESS}[[resource]]
+            name = 'db'
+            kind = 'ocf'
+            agent = 'heartbeat:Stateful'
+            {database}"
+        );
+        let mut seed: Seed = Seed::quiet(0, 3, &text);
+        seed.story.deeds.push((COMMAND_MS * MS, Deed::Command(1, Command::Silence(0, 800))));
+        (seed.plan.interval_ns, seed.plan.trouble_ns) = (20 * MS, 6000 * MS);
+        seed.at(5000, Mutation::None).upper.admin.silences
+    };
+    assert_ne!(silences("parameters.master_ip = '192.0.2.10'"), 0);
+    assert_eq!(silences("parameters.master_ip = '192.0.2.1'"), 0);
+    assert_eq!(silences("meta = { fence = 'lease', takeover_delay_ms = 5000 }"), 0);
+}
+
+#[test]
 fn a_node_that_crashes_in_its_silence_is_fenced() {
     holds(24, crash);
     for number in 0..4 {
