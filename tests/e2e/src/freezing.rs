@@ -42,7 +42,10 @@ struct Writers {
 
 impl Writers {
     fn start(ctx: &Ctx, change: fn(&mut LabSpec)) -> Result<Self> {
-        let mut spec = LabSpec { addresses: Vec::new(), ..ctx.spec() };
+        Self::start_in(ctx, LabSpec { addresses: Vec::new(), ..ctx.spec() }, change)
+    }
+
+    fn start_in(ctx: &Ctx, mut spec: LabSpec, change: fn(&mut LabSpec)) -> Result<Self> {
         change(&mut spec);
         let lab: Lab = ctx.running(spec)?;
         fs::write(lab.dir().join("writer"), WRITER)?;
@@ -296,20 +299,11 @@ fn without_a_daemon(ctx: &mut Ctx) -> Result<()> {
 }
 
 fn unit(ctx: &mut Ctx) -> Result<()> {
-    let writers = Writers::start(ctx, patient)?;
-    // Each node's systemd sees only the directory of its bus.
-    fs::write(&writers.file, "")?;
+    let writers = Writers::start_in(ctx, systemd::servers(ctx)?, patient)?;
     for node in writers.lab.nodes() {
-        systemd::start(&node)?;
-        let bus: PathBuf = systemd::directory(&node);
-        fs::write(bus.join("writer"), WRITER)?;
-        fs::hard_link(&writers.file, bus.join("shared"))?;
-        let text: String = format!(
-            "[Unit]\nDefaultDependencies=no\n[Service]\nExecStart=/bin/bash /run/dbus/writer /run/dbus/shared {}\n\
-             ExecStop=/bin/touch /run/dbus/stopped\n",
-            node.name()
-        );
-        fs::write(bus.join("runtime/app.service"), text)?;
+        let (command, name) = (writers.command("writer"), node.name());
+        let text: String = format!("[Service]\nExecStart={command} {name}\nExecStop=/bin/touch /run/stopped");
+        systemd::write_unit(&node, "app.service", &text)?;
     }
     let lab: &Lab = &writers.lab;
     let configure = |delay_ms: u64| {
@@ -344,16 +338,16 @@ fn unit(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("the daemon dies, and systemd stops the frozen unit, as at a shutdown");
     let former: Node<'_> = writers.hand_on(kill)?;
-    let stopped: PathBuf = systemd::directory(&former).join("stopped");
+    let stopped: PathBuf = former.root()?.join("run/stopped");
     let _ = fs::remove_file(&stopped);
-    systemd::call(&former, "StopUnit", "string:app.service string:replace")?;
+    former.systemctl(&["stop", "app"])?;
     writers.await_sigterm()?;
     ensure!(stopped.exists(), "ExecStop= has not run");
 
     ctx.step("systemd starts it again, still without a daemon");
     let events: PathBuf =
-        former.cgroup()?.join("systemd/system.slice/system-ringbeat.slice/app.service/cgroup.events");
-    systemd::call(&former, "StartUnit", "string:app.service string:replace")?;
+        former.cgroup()?.join("system.slice/system-ringbeat.slice/app.service/cgroup.events");
+    former.systemctl(&["start", "--no-block", "app"])?;
     wait("it is frozen", || Ok(fs::read_to_string(&events).is_ok_and(|it| it == "populated 1\nfrozen 1\n")))?;
     drop(former);
     writers.lab.down()

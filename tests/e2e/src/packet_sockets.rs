@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use ringbeat_lab::{
-    Cut, Lab, LabSpec, Node, ProcessState, StartOptions, bench::failover::services::apply, lab::Links,
+    Cut, Lab, Node, ProcessState, StartOptions, bench::failover::services::apply, lab::Links,
 };
 
 use crate::{
@@ -67,19 +67,17 @@ while True:
     time.sleep(0.02)
 ";
 
-/// A cluster with systemd on n1, and the client's socket.
+/// A cluster of nodes with systemd, and the client's socket.
 fn cluster(ctx: &Ctx) -> Result<(Lab, UdpSocket)> {
-    let lab: Lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    let lab: Lab = ctx.running(systemd::servers(ctx)?)?;
     let socket: UdpSocket = lab.client().in_network(|| UdpSocket::bind("0.0.0.0:7000"))??;
     socket.set_read_timeout(Some(Duration::from_millis(10)))?;
     all_up(&lab)?;
-    systemd::start(&lab.node("n1")?)?;
     Ok((lab, socket))
 }
 
 fn write_unit(node: &Node<'_>, command: &str) -> Result<()> {
-    let text: String = format!("[Unit]\nDefaultDependencies=no\n[Service]\nExecStart={command}\n");
-    Ok(fs::write(systemd::directory(node).join("runtime/sender.service"), text)?)
+    systemd::write_unit(node, "sender.service", &format!("[Service]\nExecStart={command}"))
 }
 
 /// The texts that arrive within [`SILENCE`], after those that have arrived already.
@@ -100,8 +98,8 @@ fn heard(socket: &UdpSocket) -> Result<BTreeSet<String>> {
 fn every_kind(ctx: &mut Ctx) -> Result<()> {
     let (lab, socket) = cluster(ctx)?;
     let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
-    let python: &str = "/usr/bin/python3 -IS /run/dbus/sender.py";
-    fs::write(systemd::directory(&n1).join("sender.py"), SENDER)?;
+    let python: &str = "/usr/bin/python3 -IS /run/sender.py";
+    fs::write(n1.root()?.join("run/sender.py"), SENDER)?;
     write_unit(&n1, &format!("{python} unit packet bypass xdp raw"))?;
     let agent = Agent::new(
         ctx,
@@ -169,7 +167,7 @@ fn unit_waits_for_arp(ctx: &mut Ctx) -> Result<()> {
     let (lab, socket) = cluster(ctx)?;
     let n1 = lab.node("n1")?;
     let send = |text: &str| format!("printf {text} >/dev/udp/10.78.0.250/7000");
-    write_unit(&n1, &format!("/bin/bash -c '{}; touch /run/dbus/sent; exec sleep 999'", send("unit")))?;
+    write_unit(&n1, &format!("/bin/bash -c '{}; touch /run/sent; exec sleep 999'", send("unit")))?;
     shell(&n1, "echo 60 >/proc/sys/net/ipv4/neigh/svc0/mcast_solicit")?;
     lab.cut(&Cut::node("client").links(Links::Service))?;
     let unit = |role: &str| {
@@ -180,9 +178,10 @@ fn unit_waits_for_arp(ctx: &mut Ctx) -> Result<()> {
         )
     };
     apply(&n1, &unit("started"))?;
-    wait("the unit has sent", || {
-        Ok(systemd::directory(&n1).join("sent").exists() && runs_on(&n1, "unit")? == ["n1"])
-    })?;
+    wait(
+        "the unit has sent",
+        || Ok(n1.root()?.join("run/sent").exists() && runs_on(&n1, "unit")? == ["n1"]),
+    )?;
     apply(&n1, &unit("stopped"))?;
     wait("the unit has stopped", || Ok(runs_on(&n1, "unit")?.is_empty()))?;
     shell(&n1, &format!("bash -c '{}'", send("host")))?;
