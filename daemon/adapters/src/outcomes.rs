@@ -1,10 +1,11 @@
 //! What the outcomes and attributes of agents mean to the controller.
 
-use ringbeat_agents::{Action, Attribute, Code, Outcome, Scope};
+use ringbeat_agents::{Action, Attribute, AttributeCall, Code, Outcome, Scope};
 use ringbeat_core::failover::{Act, Ended, Input};
 use ringbeat_core::fencing::Answer;
 use ringbeat_core::node::controller::{
-    ActionResult, AttributeScope, CheckResult, Controller, ControllerInput, brings_up,
+    ActionResult, AttributeChange, AttributeRequest, AttributeScope, CheckResult, Controller,
+    ControllerInput, brings_up,
 };
 use ringbeat_core::policy::desired::Kind;
 use ringbeat_core::policy::plan::Task;
@@ -90,20 +91,18 @@ pub fn ping_result(outcome: &Outcome) -> CheckResult {
     }
 }
 
-/// Reports an attribute that an agent has set.
-pub fn set_attribute(
-    Attribute { scope, node, name, value }: Attribute,
-    controller: &mut Controller,
-    now_ns: u64,
-) {
-    let scope = match scope {
+/// What a call of an agent's tool means to the controller. `action` is the one whose agent has called.
+pub fn attribute_input(call: AttributeCall, action: Option<u64>) -> Option<ControllerInput> {
+    let Attribute { scope, node, name, value } = call.attribute;
+    let scope: AttributeScope = match scope {
         Scope::Passing => AttributeScope::Transient(node),
         Scope::Lasting => AttributeScope::Node(node),
-        Scope::Ban if value.is_none() => return,
-        Scope::Ban => return controller.handle(Input::Ban { instance: name }, now_ns),
+        Scope::Ban => return value.map(|_| Input::Ban { instance: name }.into()),
         Scope::Cluster => AttributeScope::Cluster,
         Scope::NodeUtilization => AttributeScope::NodeUtilization(node),
         Scope::ResourceUtilization => AttributeScope::ResourceUtilization(node),
     };
-    controller.handle(ControllerInput::Attribute { scope, name, value }, now_ns);
+    let remaining_ns: u64 = u64::try_from(call.remaining.as_nanos()).unwrap_or(u64::MAX);
+    let change = AttributeChange { scope, name, value };
+    Some(ControllerInput::Attribute(AttributeRequest { id: Some(call.id), action, change, remaining_ns }))
 }

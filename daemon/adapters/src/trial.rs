@@ -6,7 +6,9 @@ use std::sync::Arc;
 use ringbeat_admin::readiness::{ShadowCluster, StandbyFacts};
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_core::failover::{Input, Key};
-use ringbeat_core::node::controller::{AttributeScope, Controller, ControllerInput};
+use ringbeat_core::node::controller::{
+    AttributeChange, AttributeRequest, AttributeScope, Controller, ControllerInput,
+};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Kind, Role};
 use ringbeat_core::policy::scene::{is_unique, settle};
@@ -88,7 +90,9 @@ fn clear_permanent(controller: &mut Controller, now_ns: u64) {
     ];
     for (attributes, scope) in notes {
         for name in attributes.into_iter().flat_map(BTreeMap::keys).cloned() {
-            controller.handle(ControllerInput::Attribute { scope: scope.clone(), name, value: None }, now_ns);
+            let change = AttributeChange { scope: scope.clone(), name, value: None };
+            let request = AttributeRequest { id: None, action: None, change, remaining_ns: 0 };
+            controller.handle(ControllerInput::Attribute(request), now_ns);
         }
     }
 }

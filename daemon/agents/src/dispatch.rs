@@ -9,15 +9,16 @@ use ringbeat_mailbox::Mailbox;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::timeout;
 
-use crate::agent::attributes::Slate;
+use crate::agent::attributes::ToolCalls;
 use crate::agent::secrets::Secrets;
 use crate::agent::systemd::UnitDeaths;
 use crate::agent::{self, Call, Refusal};
+use crate::cgroup::Cgroup;
 use crate::home::{Home, MONITOR_END};
-use crate::leased_agent;
+use crate::leased_agent::LeasedAgent;
 use crate::leased_unit::LeasedUnit;
 use crate::metadata::Metadata;
-use crate::order::{Action, Agent, Code, Order, Outcome, RESOURCE_NAME_MAX, Report};
+use crate::order::{Action, Agent, Code, Order, Outcome, RESOURCE_NAME_MAX};
 use crate::process::Exit;
 use crate::repeat::repeat;
 use crate::run::{End, run};
@@ -33,6 +34,7 @@ pub(crate) enum Message {
     Order(Box<Order>),
     Cancel(u64),
     Known(String),
+    Answer(u64, Result<(), String>),
     Environment(BTreeMap<String, String>),
     Care(String, Care),
     Release(String),
@@ -43,6 +45,7 @@ pub(crate) struct Desk {
     pub(crate) settings: Rc<Settings>,
     pub(crate) teller: Rc<Teller>,
     known: RefCell<Known>,
+    tool_calls: ToolCalls,
     environment: RefCell<BTreeMap<String, String>>,
     /// Places for programs.
     places: Semaphore,
@@ -70,6 +73,7 @@ pub(crate) struct Lane {
     care: watch::Sender<Care>,
     /// Nothing was done yet in this daemon's life.
     is_new: Cell<bool>,
+    leased_agent: LeasedAgent,
     /// Of a systemd unit.
     deaths: Cell<Option<UnitDeaths>>,
     /// The systemd unit that was given a drop-in.
@@ -123,6 +127,7 @@ pub(crate) async fn dispatch(
         settings: Rc::new(settings),
         teller: Rc::new(teller),
         known: RefCell::new(known),
+        tool_calls: ToolCalls::default(),
         environment: RefCell::default(),
         places: Semaphore::new(places),
         places_of_monitors: Semaphore::new(places.div_ceil(2)),
@@ -142,6 +147,7 @@ pub(crate) async fn dispatch(
                     tracing::warn!(%error, "cannot update the cluster status for agents; they see the previous one");
                 }
             }
+            Message::Answer(id, result) => desk.tool_calls.answer(id, result),
             Message::Environment(variables) => *desk.environment.borrow_mut() = variables,
             Message::Release(resource) => desk.release(resource),
             Message::Care(resource, care) => desk.lane(&resource, false).set_care(care),
@@ -239,6 +245,7 @@ impl Desk {
                 keeper: RefCell::new(None),
                 care: watch::Sender::new(Care::default()),
                 is_new: Cell::new(true),
+                leased_agent: LeasedAgent::default(),
                 deaths: Cell::new(None),
                 ordered_unit: Cell::new(None),
                 leased_unit: Cell::new(None),
@@ -289,7 +296,7 @@ impl Desk {
                 }
                 let mut outcome = self.call(lane, order, recalled).await;
                 if matches!(order.agent, Agent::Ocf { .. }) {
-                    leased_agent::after_action(&lane.home, order, &mut outcome, &self.teller).await;
+                    lane.leased_agent.after_action(&lane.home, order, &mut outcome, &self.teller).await;
                 }
                 let is_gone = order.action == Action::Stop && outcome.code == Code::Success;
                 if is_gone || outcome.code == Code::NotRunning {
@@ -490,6 +497,7 @@ impl Desk {
         let variables: BTreeMap<String, String> =
             order.environment.clone().unwrap_or_else(|| self.environment.borrow().clone());
         let secrets = Secrets::of(order.parameters.iter().chain(&variables), &self.settings);
+        let mut refusal: Option<String> = None;
         let ran = match self.prepare(order) {
             // With its time, for the daemon before this one may have used the same numbers.
             Ok(mut call) => {
@@ -497,7 +505,20 @@ impl Desk {
                 call.command.log.iter_mut().for_each(|log| log.secrets = secrets.clone());
                 let end: &str = if matches!(order.action, Action::Monitor { .. }) { MONITOR_END } else { "" };
                 match lane.home.room(&format!("{}-{}{end}", order.id, outcome.started_ns), order.is_gated) {
-                    Ok(cgroup) => Ok((run(&call.command, cgroup, order.timeout, recalled).await, call)),
+                    Ok(cgroup) => {
+                        let called_off = async {
+                            tokio::select! {
+                                () = recalled => {}
+                                reason = self.tool_calls.serve(call.attributes.as_mut(), order, &self.teller) => {
+                                    // An agent that traps SIGTERM would go on as if its tool had returned.
+                                    let _ = cgroup.clone().map(|path| Cgroup::open(path)?.kill());
+                                    refusal = Some(reason);
+                                }
+                            }
+                        };
+                        let ended = run(&call.command, cgroup.clone(), order.timeout, called_off).await;
+                        Ok((ended, call))
+                    }
                     Err(error) => Err((Code::Generic, error.to_string())),
                 }
             }
@@ -537,15 +558,16 @@ impl Desk {
             End::Exit(Exit::Exited(status)) => ((call.code)(status), String::new()),
             End::Exit(exit) => (Code::Generic, exit.to_string()),
             End::TimedOut => (Code::TimedOut, format!("timed out after {:?}", order.timeout)),
-            End::CalledOff => (Code::Cancelled, String::new()),
+            End::CalledOff => match refusal {
+                Some(reason) if order.every.is_none() => (Code::Generic, reason),
+                reason => (Code::Cancelled, reason.unwrap_or_default()),
+            },
         };
         if ended.is_stuck {
             outcome.reason = format!("{}; some of its processes survived SIGKILL", outcome.reason);
         }
-        let attributes = call.attributes.map(Slate::read).unwrap_or_default();
-        if !attributes.is_empty() {
-            // Apart from the outcome: a monitor tells that only when it is another one.
-            self.teller.tell(Report::Attributes(attributes));
+        if let Some(slate) = call.attributes.filter(|_| outcome.exit_status.is_some()) {
+            self.tool_calls.flush(slate, order, &self.teller);
         }
         if outcome.reason.is_empty() && !outcome.code.is_running() {
             let told = agent::ocf::reason(&outcome.errors).map(str::to_owned);

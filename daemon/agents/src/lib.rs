@@ -66,7 +66,8 @@ pub use self::leased_unit::{
     SLICE as LEASED_SLICE, SliceGate, is_unit_gated, lease_objection, leased_drop_ins,
 };
 pub use self::order::{
-    Action, Agent, Attribute, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role, Scope, TIMEOUT,
+    Action, Agent, Attribute, AttributeCall, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role,
+    Scope, TIMEOUT,
 };
 pub use self::orphans::CgroupObserver;
 pub use self::process::Exit;
@@ -169,6 +170,12 @@ impl Agents {
     /// What OCF agents are answered from now on, also those at work; `tools/common` has its form.
     pub fn inform(&self, known: String) {
         self.send(Message::Known(known));
+    }
+
+    /// Answers a [`Report::Attribute`]. The tool returns, or the agent's run is ended for this reason: an action then fails, and a
+    /// recurring monitor has no outcome until its next run.
+    pub fn answer(&self, id: u64, result: Result<(), String>) {
+        self.send(Message::Answer(id, result));
     }
 
     /// Sets further variables for OCF agents, LSB scripts and fence agents. A recurring monitor gets them at its next run.

@@ -36,7 +36,8 @@ pub struct Order {
     /// It does not begin later than this, by [`Settings::clock`](crate::Settings::clock), and is [`Code::Cancelled`] then: while it has
     /// waited, or the process stood still, another node may have taken over.
     pub begin_by_ns: Option<u64>,
-    /// The stop of a gated service succeeds once all its processes have been sent SIGKILL, even if some hang in the kernel.
+    /// The stop of a gated service succeeds once all its processes have been sent SIGKILL, even if some hang in the kernel. So does
+    /// that of a gated instance which its OCF agent cannot stop.
     pub accepts_hung: bool,
     /// The cluster stops this resource at shutdown, so a running systemd unit gets a [drop-in](crate::ShutdownOrder).
     pub is_managed: bool,
@@ -290,6 +291,19 @@ pub struct Attribute {
     pub value: Option<String>,
 }
 
+/// One call of an agent's tool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttributeCall {
+    /// The answer names it.
+    pub id: u64,
+    /// The order whose agent has called.
+    pub order: u64,
+    /// What is to change.
+    pub attribute: Attribute,
+    /// The time until that run of the agent times out.
+    pub remaining: Duration,
+}
+
 /// Whose an attribute is, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
@@ -312,8 +326,13 @@ pub enum Scope {
 pub enum Report {
     /// An order has come to its end; a monitor with an interval has something new.
     Outcome(Outcome),
-    /// What an agent has set while it ran, in order; before its outcome, and for each run of a monitor.
-    Attributes(Vec<Attribute>),
+    /// An agent's tool changes an attribute, and waits for [`Agents::answer`](crate::Agents::answer).
+    Attribute(AttributeCall),
+    /// The agent could not stop an instance behind the gate, so its processes were killed. It comes before that action's outcome.
+    Killed {
+        /// Which.
+        resource: String,
+    },
     /// An OCF agent has found its lease-protected resource running outside the gate. It comes before that action's outcome.
     Escaped {
         /// Which.

@@ -44,10 +44,13 @@ pub(crate) async fn repeat(desk: &Desk, lane: &Lane, order: Order, every: Every,
         exits.before_monitor(desk.main_processes(lane, &order).await);
         let outcome = desk.carry_out(lane, &order, disturbed).await;
         drop(turn);
-        if outcome.code == Code::Cancelled {
+        // A run that was ended for a reason would meet it again at once.
+        if outcome.code == Code::Cancelled && outcome.reason.is_empty() {
             continue;
         }
-        if let Some(news) = judge.news(outcome, Instant::now()) {
+        if outcome.code != Code::Cancelled
+            && let Some(news) = judge.news(outcome, Instant::now())
+        {
             desk.teller.outcome(news);
         }
         if judge.has_failed() {

@@ -409,4 +409,26 @@ pub enum Mutation {
     BootedInFront,
     /// An instance that runs outside its gate counts as protected by the lease.
     EscapeIgnored,
+    /// Without fence devices, such an instance is replaced like one behind the gate.
+    EscapedReplaced,
+    /// An agent's attributes take effect when its action ends.
+    AttributesLate,
+    /// The agent of an instance that may have been replaced changes attributes.
+    DoubtedAgentHeard,
+    /// So does that of a node that is cut off.
+    CutOffAgentHeard,
+    /// A replica keeps its transient score although its node has missed a view.
+    AbsentScoreKept,
+    /// An absent node keeps its permanent score after a promotion under the lease.
+    PermanentScoreKept,
+    /// Agents see a lost primary as promoted until it is fenced.
+    LostPrimaryShown,
+    /// A primary that is cut off is told that no other instance runs.
+    LastInstanceAssumed,
+    /// Replicas are notified of an election while the lost primary may have its lease.
+    EarlyElection,
+    /// A primary behind the gate that cannot be stopped waits for a fence device.
+    HungPrimaryAwaited,
+    /// Of two primaries that both have their floating IP, the scores choose.
+    EarlierPrimaryStays,
 }

@@ -13,7 +13,7 @@ use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::failover::{Act, Key, Version};
 use ringbeat_core::node::admin::ReloadOrder;
-use ringbeat_core::node::controller::Controller;
+use ringbeat_core::node::controller::{AttributeRefusal, Controller};
 use ringbeat_core::node::restart::LeftResource;
 use ringbeat_core::policy::desired::{Desired, Kind, Resource, Value};
 use ringbeat_core::policy::plan::Task;
@@ -173,6 +173,12 @@ impl ActionRunner {
         }
     }
 
+    /// Lets an agent's tool return, or ends the agent's run. The agent's next query finds the change.
+    pub(super) fn answer(&mut self, id: u64, result: Result<(), AttributeRefusal>, controller: &Controller) {
+        self.inform(controller);
+        self.agents.answer(id, result.map_err(|refusal| refusal.to_string()));
+    }
+
     /// The status may have changed.
     pub(super) fn outdate(&mut self) {
         self.outdated_ns.get_or_insert_with(boot_ns);
@@ -191,14 +197,8 @@ impl ActionRunner {
         };
         if self.outdated_ns.take().is_some()
             && let Some(desired) = controller.desired().filter(has_agents)
-            && let Some(mut status) = controller.machine().status(boot_ns())
+            && let Some(status) = controller.machine().agent_status(boot_ns())
         {
-            // An attribute that was set here a moment ago is still on its way through the ring.
-            let own = controller.nodes().own_name();
-            if let Some(node) = status.nodes.iter_mut().find(|node| node.name == own) {
-                let set = controller.machine().member().attributes().iter();
-                node.attributes = set.map(|(name, value)| (name.clone(), value.as_str().into())).collect();
-            }
             self.agents.inform(known(controller.nodes().own, &controller.nodes().names, desired, &status));
             self.informed = Some((controller.view(), controller.version()));
         }

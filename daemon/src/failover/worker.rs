@@ -326,6 +326,9 @@ impl Worker {
                     let result: Result<(), String> = self.runner.signal(&reload);
                     self.feed(NodeInput::Signalled { id: reload.id, result });
                 }
+                NodeOutput::AttributeAnswer { id, result } => {
+                    self.runner.answer(id, result, self.node.controller())
+                }
                 NodeOutput::StatusChanged => self.runner.outdate(),
                 NodeOutput::Ended { act, ended } => self.runner.starts.note(&act, Some(ended)),
                 NodeOutput::Forget(key) => self.runner.forget(&key, self.node.controller()),

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Report, Service};
+use ringbeat_agents::{Action, Agent, AttributeCall, Code, Order, Outcome, Report, Scope, Service};
 use ringbeat_control::Event;
 use ringbeat_core::failover::{Act, Ended, Input, Key};
 use ringbeat_core::node::admin::ReloadOrder;
-use ringbeat_core::node::controller::{ActionResult, ControllerInput, DeviceOrder, FenceMethod};
+use ringbeat_core::node::controller::{
+    ActionResult, AttributeRefusal, ControllerInput, DeviceOrder, FenceMethod,
+};
 use ringbeat_core::policy::desired::{Fence, Resource};
 use ringbeat_core::policy::plan::Task;
 
@@ -42,7 +44,11 @@ impl FailoverNode {
 
     pub(super) fn run(&mut self, act: Act, begin_by_ns: Option<u64>) {
         match order_of(&act, &self.descriptions) {
-            Ok(order) => {
+            Ok(mut order) => {
+                // Only fencing ends a server that runs outside its cgroup.
+                if matches!(order.agent, Agent::Ocf { .. }) {
+                    order.accepts_hung &= self.controller.machine().member().is_behind_gate(&act.key);
+                }
                 let id: u64 = self.jobs.begin(JobOwner::Action(act.id));
                 self.outputs
                     .push_back(NodeOutput::Run { act, order: Box::new(Order { id, begin_by_ns, ..order }) });
@@ -109,11 +115,14 @@ impl FailoverNode {
             Report::Failing { .. } => {}
             Report::Escaped { resource } => self.feed(Input::Escaped(Key::of(&resource)).into()),
             Report::Outcome(outcome) => self.take_outcome(outcome),
-            Report::Attributes(attributes) => {
-                self.outputs.push_back(NodeOutput::StatusChanged);
-                for attribute in attributes {
-                    outcomes::set_attribute(attribute, &mut self.controller, self.now_ns);
-                }
+            Report::Attribute(call) => self.take_attribute(call),
+            Report::Killed { resource } => {
+                tracing::warn!(
+                    resource,
+                    "the agent cannot stop the instance, so its processes were killed behind the gate; it stays stopped on this \
+                     node until `ringbeat resource cleanup`"
+                );
+                self.feed(Input::Ban { instance: resource }.into());
             }
             Report::Died { resource, why, again_in, at_ns, .. } => {
                 self.controller.note_exit(&resource);
@@ -140,6 +149,25 @@ impl FailoverNode {
                     tracing::info!(resource, "{line}");
                 }
             }
+        }
+    }
+
+    fn take_attribute(&mut self, call: AttributeCall) {
+        let id: u64 = call.id;
+        let action: Option<u64> = match self.jobs.owner(call.order) {
+            Some(JobOwner::Action(action)) => Some(*action),
+            Some(_) => None,
+            None => {
+                let result = Err(AttributeRefusal::Cancelled);
+                return self.outputs.push_back(NodeOutput::AttributeAnswer { id, result });
+            }
+        };
+        let is_ban: bool = call.attribute.scope == Scope::Ban;
+        if let Some(input) = outcomes::attribute_input(call, action) {
+            self.feed(input);
+        }
+        if is_ban {
+            self.outputs.push_back(NodeOutput::AttributeAnswer { id, result: Ok(()) });
         }
     }
 

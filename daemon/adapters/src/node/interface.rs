@@ -10,7 +10,7 @@ use ringbeat_core::failover::inspection::{Finding, MemberQuery, Question};
 use ringbeat_core::failover::{Act, Ended, Key, StoredReport, Told, Version};
 use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::admin::migration::{EngineState, LocalStep};
-use ringbeat_core::node::controller::{CheckResult, ClaimResult, ClaimRun};
+use ringbeat_core::node::controller::{AttributeRefusal, CheckResult, ClaimResult, ClaimRun};
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::restart::RunningState;
 use ringbeat_core::policy::desired::{Desired, MigrationPhase, NotifyScript, NotifyState, Track};
@@ -74,6 +74,10 @@ pub enum NodeOutput {
     Job(Box<Order>),
     /// Cancels a job.
     Cancel(u64),
+    AttributeAnswer {
+        id: u64,
+        result: Result<(), AttributeRefusal>,
+    },
     /// Sends a service its reload signal.
     Signal(ReloadOrder),
     /// The status that agents can query may have changed.

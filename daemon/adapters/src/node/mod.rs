@@ -261,6 +261,10 @@ impl FailoverNode {
 
     fn tick(&mut self) {
         self.feed(ControllerInput::Tick);
+        // A lost instance leaves the agents' status when its delay is over, which no message announces.
+        if self.controller.machine().member().has_lost_primary() {
+            self.outputs.push_back(NodeOutput::StatusChanged);
+        }
         if self.inspection.next_timeout().is_some_and(|at_ns| at_ns <= self.now_ns) {
             self.inspection.handle(inspection::Input::Timeout, self.now_ns);
         }
@@ -315,6 +319,7 @@ impl FailoverNode {
                 let exit_code: Option<i32> = self.health.note_told(&told, &self.controller, self.wall_ms());
                 NodeOutput::Told { told, exit_code }
             }
+            Output::AttributeAnswer { id, result } => NodeOutput::AttributeAnswer { id, result },
             Output::Forget(key) => NodeOutput::Forget(key),
             Output::Script { state, script } => NodeOutput::Script { state, script },
             Output::Claim(run) => NodeOutput::Claim(run),

@@ -65,9 +65,9 @@ pub(crate) fn call(order: &Order, provider: &str, kind: &str, places: Places<'_>
         ("HA_SBIN_DIR".to_owned(), places.tools.display().to_string()),
         // Pacemaker's own tools then fail, instead of changing the CIB of a Pacemaker that runs here.
         ("CIB_file".to_owned(), "/nonexistent/cib.xml".to_owned()),
-        slate.variable(),
         places.known.variable(),
     ];
+    environment.extend(slate.variables());
     let interval = order.every.map_or(0, |every| every.interval.as_millis());
     let mut meta = vec![
         ("name", order.action.name().to_owned()),

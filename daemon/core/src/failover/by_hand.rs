@@ -1,6 +1,6 @@
 //! What people ask for: failures that are to be forgotten, and nodes that are to be fenced. And what agents ask of other nodes.
 //!
-//! Their messages may be lost with the view in which they were sent. One that has not come back is sent again in the next one.
+//! Their messages may be lost with the view in which they were sent. A person's request that has not come back is sent again in the next one.
 
 use std::collections::BTreeMap;
 
@@ -80,11 +80,8 @@ impl Wishes {
         for (slot, Request { reason, .. }) in self.fencing.clone() {
             order_fencing(context, outputs, slot, reason);
         }
-        // What lasts until a node starts anew is gone with it.
-        self.attributes.retain(|(slot, _), _| view.has(*slot));
-        for ((slot, name), value) in self.attributes.clone() {
-            outputs.submit(context, Message::Attribute { slot, name, value });
-        }
+        // The controller decides whether their agents may still set them.
+        self.attributes.clear();
     }
 
     /// All members have reported.
@@ -110,6 +107,11 @@ impl Wishes {
     ) {
         outputs.submit(context, Message::Attribute { slot, name: name.clone(), value: value.clone() });
         self.attributes.insert((slot, name), value);
+    }
+
+    /// Whether a change of a member's attribute has yet to come back.
+    pub(super) fn is_sending_attribute(&self, slot: u8, name: &str) -> bool {
+        self.attributes.contains_key(&(slot, name.to_owned()))
     }
 
     /// The ring has delivered a message of this node to all members.

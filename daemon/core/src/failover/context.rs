@@ -24,6 +24,8 @@ pub(super) struct NodeContext {
     pub(super) quorate: bool,
     /// See [`Input::Survivor`](super::Input::Survivor).
     pub(super) has_survivor: bool,
+    /// See [`Input::Admitted`](super::Input::Admitted).
+    pub(super) admitted: View,
     pub(super) authority: Authority,
     /// The configuration is transitional: what comes is heard, and nothing is done.
     pub(super) is_over: bool,
@@ -46,6 +48,7 @@ impl NodeContext {
             view: View::NONE,
             quorate: false,
             has_survivor: false,
+            admitted: View::NONE,
             authority: Authority::default(),
             is_over: true,
             catalogue: None,

@@ -175,6 +175,7 @@ pub enum Input {
         value: Option<String>,
     },
     /// An agent here has done so for another node. It counts once the ring has said it to all, and is lost with that node.
+    /// It is not sent again if the view ends first; see [`Failover::has_attribute`](super::Failover::has_attribute).
     AttributeOf {
         /// The node's slot.
         slot: u8,
@@ -232,6 +233,11 @@ pub enum Input {
     /// Somebody wants this view to end, and one of the same members to follow: what was ordered in it and has not begun by then never
     /// begins.
     Renew,
+    /// This node has a lease by the grants of this view, so the leases of all nodes outside it have ended.
+    Admitted {
+        /// Which.
+        view: View,
+    },
     /// The kernel's gate of services on this node is shut when a view begins (to be told before [`Input::Regular`]), or
     /// has opened.
     Silent {

@@ -56,6 +56,7 @@
 //! | `desire` | what does this node make of a new desired state, or of one that it cannot read, as a new witness cannot? |
 //! | `gate` | may what runs here be reached? |
 //! | `primary` | may another primary have been promoted while this node was away? |
+//! | `instance_state` | may an instance's agent change attributes, and which instances do agents see? |
 //! | `by_hand` | which requests has the ring yet to deliver? |
 //! | `queries` | what may the controller read? |
 //! | `restart` | what does the next daemon on this node get? |
@@ -86,6 +87,7 @@ mod desire;
 mod executor;
 mod gate;
 pub mod inspection;
+mod instance_state;
 mod interface;
 mod message;
 mod news;
@@ -111,6 +113,7 @@ use self::context::NodeContext;
 use self::coordinator::Coordinator;
 use self::executor::Executor;
 use self::gate::ServiceGate;
+pub use self::instance_state::InstanceState;
 pub use self::interface::{Act, Authority, Config, Input, Output, Peer, PreparedStart};
 pub use self::message::{Ended, Key, Refresh, StoredReport, Version, is_of_failover};
 use self::output_queue::OutputQueue;
@@ -224,6 +227,23 @@ impl Failover {
     /// The plan that is carried out, at the coordinator.
     pub fn plan(&self) -> Option<&Plan> {
         self.coordinator.plan()
+    }
+
+    /// Whether all members have a transient attribute of one of them. Once this node has sent the value in this view, a later
+    /// one counts too.
+    pub fn has_attribute(&self, slot: u8, name: &str, value: Option<&String>, is_sent: bool) -> bool {
+        let book = self.source().book;
+        let reported: Option<&String> =
+            book.nodes.get(&slot).and_then(|node| node.standing.traits.attributes.get(name));
+        if !self.member().is_settled() {
+            false
+        } else if slot == self.context.config.own {
+            reported == self.executor.traits().attributes.get(name)
+        } else {
+            (is_sent || reported == value)
+                && !self.by_hand.is_sending_attribute(slot, name)
+                && !book.unechoed.contains_key(&(slot, name.to_owned()))
+        }
     }
 
     /// Whether a refresh that was asked for here has yet to reach the members.

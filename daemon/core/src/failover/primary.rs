@@ -32,7 +32,8 @@ pub(super) fn review(member: Member<'_>) -> Vec<ExecutorInput<'static>> {
         let is_superseded: bool =
             member.executor.has_given_up(key) || member.executor.was_primary(key) && is_in_doubt(member, key);
         if is_superseded && context.mutation != Mutation::SupersededStays {
-            inputs.push(ExecutorInput::Superseded(key.clone()));
+            let is_replaced: bool = book.has_serving_primary(key);
+            inputs.push(ExecutorInput::Superseded { key: key.clone(), is_replaced });
         }
     }
     inputs

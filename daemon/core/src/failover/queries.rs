@@ -91,6 +91,11 @@ impl<'a> Member<'a> {
         self.context.has_survivor
     }
 
+    /// Whether an absent node may still have the lease for a primary.
+    pub fn awaits_former_leases(self) -> bool {
+        self.source.awaits_former_leases()
+    }
+
     /// The version of messages that all members speak.
     pub const fn protocol(self) -> u8 {
         self.context.protocol

@@ -40,6 +40,10 @@ impl Failover {
                 self.context.has_survivor = has_survivor;
                 return;
             }
+            Input::Admitted { view } => {
+                self.context.admitted = view;
+                return;
+            }
             Input::Calendar { now } => {
                 self.context.calendar = (now, self.now_ns);
                 // The time until the next ban ends was reckoned by the clock before.

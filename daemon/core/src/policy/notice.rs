@@ -32,6 +32,7 @@ impl Drawing<'_, '_> {
     fn add_rounds(&mut self, board: &Board<'_>, singles: &[UnitId]) {
         let rounds = ROUNDS.map(|action| {
             let steps = singles.iter().flat_map(|single| match action {
+                Action::Demote | Action::Stop if self.is_replaced(*single) => Vec::new(),
                 Action::Demote => self.deeds[*single].demotes.clone(),
                 Action::Stop => self.deeds[*single].stops.clone(),
                 Action::Start => self.deeds[*single].starts.clone(),
@@ -129,6 +130,13 @@ impl Drawing<'_, '_> {
         was_lost && !has_primary
     }
 
+    /// The instance is a former primary that has returned, and the others have taken it for gone since its loss.
+    fn is_replaced(&self, single: UnitId) -> bool {
+        let board = self.board;
+        let mut instances = board.units[single].active.iter().filter_map(|host| board.record(single, *host));
+        instances.any(|instance| board.status.is_replaced(instance))
+    }
+
     fn is_fence(&self, step: StepId) -> bool {
         self.graph.task(step) == Task::Fence
     }
@@ -167,6 +175,7 @@ impl Drawing<'_, '_> {
             let course = &self.courses[*single];
             let stays = |host: &HostId| !stopped || course.host == Some(*host) && course.restart.is_none();
             let active = self.board.units[*single].active.iter().copied().filter(stays);
+            let active = active.filter(|_| !self.is_replaced(*single));
             let hosts: Vec<HostId> =
                 if started { course.host.into_iter().collect() } else { active.collect() };
             hosts.into_iter().map(|host| (*single, host)).collect()

@@ -6,9 +6,10 @@
 use std::cmp::Reverse;
 
 use super::board::{Board, Cause, Copies, HostId, Reason, Shape, UnitId};
-use super::desired::{NoQuorumPolicy, Role};
+use super::desired::{Fence, NoQuorumPolicy, Role};
 use super::merge::{Direction, ScoreMerge};
 use super::score::Score;
+use crate::mutation::Mutation;
 
 impl Board<'_> {
     /// Copies like hosts where they could be promoted.
@@ -113,12 +114,20 @@ impl Board<'_> {
         })
     }
 
-    /// It has lost its place, and stays promoted on a node whose daemon has ended.
+    /// It has lost its place, and stays promoted on a lost node: one whose daemon has ended, or where it runs outside its gate.
     fn is_promoted_on_blocked(&self, copy: UnitId) -> bool {
-        let is_blocked = |host: &HostId| self.hosts[*host].left_blocked && self.is_out_of_reach(*host);
+        let is_blocked = |single: UnitId, host: HostId| {
+            let has_escaped: bool = self.units[single].fence == Fence::Lease
+                && self.record(single, host).is_some_and(|instance| instance.unleased)
+                && self.mutation != Mutation::EscapedReplaced;
+            (self.hosts[host].left_blocked || has_escaped) && self.is_out_of_reach(host)
+        };
         self.place_of(copy).is_none()
             && self.role_of(copy) == Role::Promoted
-            && self.singles(copy).iter().any(|single| self.units[*single].active.iter().any(is_blocked))
+            && self
+                .singles(copy)
+                .iter()
+                .any(|single| self.units[*single].active.iter().any(|host| is_blocked(*single, *host)))
     }
 
     /// How much speaks for promoting a copy where it was placed.

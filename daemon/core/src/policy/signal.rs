@@ -44,6 +44,8 @@ pub enum NodeSignal {
     Silence { id: u64, stage: SilenceStage },
     /// This daemon has seen the node in this slot as the primary of a lease-protected resource, and no other promotion since.
     Primary { resource: String, slot: u8 },
+    /// The node's instance was promoted in the view with this epoch, and has not been demoted since.
+    Promoted { resource: String, epoch: u64 },
 }
 
 /// How far a node is in a benchmark's silence.
@@ -97,6 +99,7 @@ pub enum SignalKind {
     RestartingPeers,
     Silence,
     Primary,
+    Promoted,
 }
 
 /// Which later daemon of the node starts with a signal. A reboot ends all signals.
@@ -124,7 +127,7 @@ pub enum SignalChange {
 }
 
 impl SignalKind {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Gateways,
         Self::Claimed,
         Self::Claiming,
@@ -137,6 +140,7 @@ impl SignalKind {
         Self::RestartingPeers,
         Self::Silence,
         Self::Primary,
+        Self::Promoted,
     ];
 
     /// The kind for which the name of an attribute is reserved.
@@ -164,7 +168,7 @@ impl SignalKind {
             | Self::ClusterStopped
             | Self::RestartingPeers
             | Self::Silence => SignalLifetime::GracefulRestart,
-            Self::LateMaster | Self::Operation => SignalLifetime::Resources,
+            Self::LateMaster | Self::Operation | Self::Promoted => SignalLifetime::Resources,
             Self::Primary => SignalLifetime::Daemon,
         }
     }
@@ -193,6 +197,7 @@ impl SignalKind {
             Self::RestartingPeers => "#restarting-peers",
             Self::Silence => "#silence",
             Self::Primary => "#primary-",
+            Self::Promoted => "#promoted-",
         }
     }
 }
@@ -233,6 +238,9 @@ impl NodeSignal {
             Self::Primary { resource, slot } => {
                 return (SignalKind::Primary.about(resource), slot.to_string());
             }
+            Self::Promoted { resource, epoch } => {
+                return (SignalKind::Promoted.about(resource), epoch.to_string());
+            }
             Self::Operation { id, phase, unstopped } => {
                 let number: usize = PHASES.iter().position(|known| known == phase).unwrap_or(PHASES.len());
                 (SignalKind::Operation.about(&format!("{id}-{number}-{unstopped}")), "1")
@@ -266,6 +274,7 @@ impl NodeSignal {
                 Self::Silence { id: id.parse().ok()?, stage }
             }
             (SignalKind::Primary, _) => Self::Primary { resource: subject, slot: value.parse().ok()? },
+            (SignalKind::Promoted, _) => Self::Promoted { resource: subject, epoch: value.parse().ok()? },
             (SignalKind::Operation, _) => {
                 let (id, rest) = subject.split_once('-')?;
                 let (number, unstopped) = rest.split_once('-')?;
@@ -311,6 +320,14 @@ impl NodeStatus {
     /// Whether a `claim_check` fails there. A standby tests no further address of a provider after an error.
     pub fn has_claim_error(&self) -> bool {
         self.signals().any(|signal| matches!(signal, NodeSignal::ClaimError { .. }))
+    }
+
+    /// The epoch of the view in which the cluster has promoted the node's instance of a resource.
+    pub fn promotion_epoch(&self, resource: &str) -> Option<u64> {
+        match self.signal(&SignalKind::Promoted.about(resource))? {
+            NodeSignal::Promoted { epoch, .. } => Some(epoch),
+            _ => None,
+        }
     }
 
     /// None if the node has no `gateways`, or no steady result.

@@ -227,6 +227,25 @@ pub struct Instance {
     /// An earlier daemon has left it so, or the record may be stale. It is probed, and nothing is done to it or built on it until then.
     #[serde(default, skip_serializing_if = "is_false")]
     pub unverified: bool,
+    /// It is a primary behind a shut gate, and another node may have been promoted since the gate was last open.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub superseded: bool,
+}
+
+impl Status {
+    /// Whether a superseded primary has a successor on a member. The other instances were notified of its loss then, and are not
+    /// notified of its demotion and its stop.
+    pub fn is_replaced(&self, instance: &Instance) -> bool {
+        let is_online =
+            |name: &str| self.nodes.iter().any(|node| node.name == name && node.state == NodeState::Online);
+        let is_successor = |other: &Instance| {
+            other.resource == instance.resource
+                && other.role == Role::Promoted
+                && !other.superseded
+                && is_online(&other.node)
+        };
+        instance.superseded && self.instances.iter().any(is_successor)
+    }
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]

@@ -11,14 +11,30 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::failover::catalogue::Catalogue;
+use crate::failover::status::StatusSource;
+use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Clone as CloneOf, Kind, Role};
 use crate::policy::plan::{Plan, Step, Task, named};
 use crate::policy::status::{Instance, NodeState, Status};
 
 pub(super) type Meta = BTreeMap<String, String>;
 
-/// What is the same for all steps of a plan, by the resource's name.
-pub(super) fn meta_of_plan(catalogue: &Catalogue, plan: &Plan, status: &Status) -> BTreeMap<String, Meta> {
+/// What the steps of a plan have in common.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PlanMeta {
+    /// By the resource's name.
+    common: BTreeMap<String, Meta>,
+    /// The primaries that may have been replaced, each as its resource and its node.
+    cut_off: BTreeSet<(String, String)>,
+}
+
+/// What is the same for all steps of a plan.
+pub(super) fn meta_of_plan(
+    source: StatusSource<'_>,
+    catalogue: &Catalogue,
+    plan: &Plan,
+    status: &Status,
+) -> PlanMeta {
     let mut all = BTreeMap::new();
     for clone in &catalogue.desired.clones {
         let group = catalogue.desired.groups.iter().find(|group| group.name == clone.of);
@@ -33,20 +49,29 @@ pub(super) fn meta_of_plan(catalogue: &Catalogue, plan: &Plan, status: &Status) 
         }
         all.extend(members.iter().map(|member| (member.clone(), meta.clone())));
     }
-    all
+    let has_lost_node: bool =
+        status.nodes.iter().any(|node| matches!(node.state, NodeState::Unclean | NodeState::Unseen));
+    let is_cut_off = |instance: &&Instance| {
+        instance.role == Role::Promoted
+            && (instance.superseded || has_lost_node && !status.majority)
+            && source.context.mutation != Mutation::LastInstanceAssumed
+    };
+    let cut_off = status.instances.iter().filter(is_cut_off);
+    PlanMeta {
+        common: all,
+        cut_off: cut_off.map(|instance| (instance.resource.clone(), instance.node.clone())).collect(),
+    }
 }
 
 /// All that one step's agent is told.
-pub(super) fn meta_of_step(
-    catalogue: &Catalogue,
-    plan: &Plan,
-    common: &BTreeMap<String, Meta>,
-    step: &Step,
-) -> Meta {
+pub(super) fn meta_of_step(catalogue: &Catalogue, plan: &Plan, shared: &PlanMeta, step: &Step) -> Meta {
     let Some(resource) = step.resource.as_deref().filter(|name| is_ocf(catalogue, name)) else {
         return Meta::new();
     };
-    let mut meta = common.get(resource).cloned().unwrap_or_default();
+    let mut meta = shared.common.get(resource).cloned().unwrap_or_default();
+    if step.task == Task::Demote && shared.cut_off.contains(&(resource.to_owned(), step.node.clone())) {
+        assume_replicas(&mut meta, plan, step);
+    }
     let mut put = |name: &str, value: String| meta.insert(name.to_string(), value);
     put("on_node", step.node.clone());
     if let Some(copy) = step.copy {
@@ -74,6 +99,18 @@ pub(super) fn meta_of_step(
         }
     }
     meta
+}
+
+/// A primary that may have been replaced is never told that it was the last instance. pgsql would take its data for the newest.
+fn assume_replicas(meta: &mut Meta, plan: &Plan, step: &Step) {
+    let nodes: Vec<&str> = plan.nodes.iter().filter(|node| **node != step.node).map(String::as_str).collect();
+    let names: Vec<&str> = vec![step.resource.as_deref().unwrap_or_default(); nodes.len()];
+    for list in ["unpromoted", "slave"] {
+        if meta.get(&format!("notify_{list}_uname")).is_some_and(|nodes| nodes.trim().is_empty()) {
+            meta.insert(format!("notify_{list}_resource"), list_of(&names));
+            meta.insert(format!("notify_{list}_uname"), list_of(&nodes));
+        }
+    }
 }
 
 fn is_ocf(catalogue: &Catalogue, resource: &str) -> bool {
@@ -115,8 +152,12 @@ fn lists(clone: &CloneOf, members: &[String], plan: &Plan, status: &Status) -> M
     };
     let steps =
         || plan.steps.iter().filter(|step| step.resource.as_ref().is_some_and(|name| members.contains(name)));
+    let replaced: Vec<&Instance> = status.instances.iter().filter(|it| status.is_replaced(it)).collect();
     for step in steps() {
+        let is_replaced: bool =
+            replaced.iter().any(|it| it.node == step.node && step.resource.as_ref() == Some(&it.resource));
         let list = match step.task {
+            Task::Stop | Task::Demote if is_replaced => continue,
             Task::Start => "start",
             Task::Stop => "stop",
             Task::Promote => "promote",
@@ -133,7 +174,9 @@ fn lists(clone: &CloneOf, members: &[String], plan: &Plan, status: &Status) -> M
         nodes.any(|node| matches!(node.state, NodeState::Online | NodeState::Pending))
     };
     let runs = |it: &&Instance| {
-        members.contains(&it.resource) && (it.role.is_active() || it.untold == Some(Action::Stop))
+        members.contains(&it.resource)
+            && (it.role.is_active() || it.untold == Some(Action::Stop))
+            && !status.is_replaced(it)
     };
     // Unless it is a primary whose loss the plan notifies, because no other instance is demoted.
     let is_present_primary = |instance: &Instance| {

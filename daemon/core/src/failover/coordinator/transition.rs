@@ -20,7 +20,7 @@ use super::fencing::{fence_failures, is_restarting, who_fences};
 use super::interface::{CoordinatorOutput, Outbox, Timer};
 use super::limits::limit_plan;
 use super::load::Load;
-use super::meta::{Meta, meta_of_plan, meta_of_step};
+use super::meta::{PlanMeta, meta_of_plan, meta_of_step};
 use super::migration::{awaits_lost_source, is_source, is_target, possible_arrivals};
 use super::recheck::next_change_s;
 use super::takeover::Takeovers;
@@ -64,7 +64,7 @@ struct Transition {
     /// By the numbers of the plan's steps.
     items: Vec<Item>,
     /// What all steps of a clone's resource tell their agents.
-    metas: BTreeMap<String, Meta>,
+    metas: PlanMeta,
     /// Some node had copies of another shape when it was planned. Else no step has to ask all nodes for them, with each input.
     has_strays: bool,
     /// Resources that it takes for running, and that have yet to be probed.
@@ -376,7 +376,7 @@ impl Desk {
         self.all_heard(outbox, untold.filter(|round| !is_said(round)).collect());
         let mut items: Vec<Item> = plan.steps.iter().map(|step| item(source, step, catalogue)).collect();
         skip_late_notices(&plan, &mut items);
-        let metas = meta_of_plan(catalogue, &plan, &status);
+        let metas = meta_of_plan(source, catalogue, &plan, &status);
         let unverified =
             status.instances.iter().filter(|it| it.unverified).map(|it| it.resource.clone()).collect();
         let has_strays = source.book.nodes.values().any(|node| node.has_strays(catalogue));
@@ -553,7 +553,7 @@ impl Desk {
                 transition.has_strays && waits_for_strays(source, transition, step, catalogue)
             }
             Task::Release => !is_empty(source, transition, slot),
-            _ => false,
+            _ => orders::is_early_election(source, &order, catalogue),
         };
         let is_notice = matches!(step.task, Task::NotifyBefore(_) | Task::NotifyAfter(_));
         let is_prepared = takeovers.blocks(source.standby(), &order)

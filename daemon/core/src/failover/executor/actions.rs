@@ -98,6 +98,7 @@ impl Executor {
         if ended == Ended::Unable && context.mutation == Mutation::RefusedStartStopped {
             ended = Ended::Failed;
         }
+        self.review_score(id, ended);
         let ended: Ended = self.own.note_failed_role(id, ended, known);
         let news: Option<Update> = match self.own.looked(id, (ended, &reason), known, now, &mut self.outputs)
         {

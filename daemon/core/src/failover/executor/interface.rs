@@ -110,7 +110,11 @@ pub(crate) enum ExecutorInput<'a> {
     },
     Escaped(Key),
     /// Another primary may have been promoted since this one last served.
-    Superseded(Key),
+    Superseded {
+        key: Key,
+        /// Its successor serves.
+        is_replaced: bool,
+    },
     Abandoned(Key),
     Recovered(Key),
     Silent(bool),

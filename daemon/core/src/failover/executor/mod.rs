@@ -12,6 +12,7 @@
 //! | `own` | the resources on this node, and the rules for each result |
 //! | `node` | views, configurations, the watchdog and shutdown |
 //! | `primary` | primaries that the lease protects |
+//! | `rejoin` | the scores of replicas after a missed view |
 //! | `takeover` | prepared starts of floating IPs |
 //! | `restart` | what the next daemon gets |
 
@@ -21,6 +22,7 @@ mod node;
 mod own;
 mod primary;
 mod queries;
+mod rejoin;
 mod restart;
 mod takeover;
 
@@ -58,6 +60,12 @@ pub(super) struct Executor {
     demoted_unheard: BTreeSet<Key>,
     /// Superseded primaries that have yet to stop.
     given_up: BTreeSet<Key>,
+    /// Those of them whose successor serves.
+    replaced: BTreeSet<Key>,
+    /// The last view that began with the gate shut.
+    rejoined_in: View,
+    /// Instances without a known role whose score is older than that view.
+    outdated_scores: BTreeSet<Key>,
     /// That is logged once in each view.
     has_dropped_attribute: bool,
     outputs: VecDeque<ExecutorOutput>,
@@ -164,7 +172,7 @@ impl Executor {
                 let news: Option<Update> = self.own.note_escape(key);
                 self.tell_news(news);
             }
-            ExecutorInput::Superseded(key) => self.give_up_primary(key, now),
+            ExecutorInput::Superseded { key, is_replaced } => self.give_up_primary(key, is_replaced, now),
             ExecutorInput::Recovered(key) => {
                 let news: Option<Update> = self.own.recover(key);
                 self.tell_news(news);

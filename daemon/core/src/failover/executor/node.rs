@@ -23,6 +23,9 @@ impl Executor {
         self.orders_received = 0;
         self.has_prepared = false;
         self.has_dropped_attribute = false;
+        if self.own.traits.is_silent {
+            self.rejoin(context);
+        }
         for key in self.own.records.keys().cloned().collect::<Vec<Key>>() {
             self.tell_terms(&key);
         }
@@ -118,7 +121,11 @@ impl Executor {
         let is_reserved: bool = SignalKind::of(name).is_some();
         let has_room: bool = value.as_ref().is_none_or(|value| self.own.has_room(name, value));
         if !is_reserved {
-            self.store_attribute(name, value);
+            if let Some(key) = self.own.scored_by(name) {
+                self.outdated_scores.remove(&key);
+            }
+            // The agent's tool returns when this message is delivered.
+            self.change_attribute(name, value, true);
         }
         if is_reserved || !has_room {
             // If another member has sent it, all members have taken its value.
@@ -127,6 +134,10 @@ impl Executor {
     }
 
     pub(super) fn store_attribute(&mut self, name: &str, value: Option<String>) {
+        self.change_attribute(name, value, false);
+    }
+
+    fn change_attribute(&mut self, name: &str, value: Option<String>, safe: bool) {
         if value.as_ref().is_some_and(|value| !self.own.has_room(name, value)) {
             if !self.has_dropped_attribute {
                 tracing::warn!(name, "dropping a node attribute: it is too long, or this node has too many");
@@ -138,7 +149,8 @@ impl Executor {
         let is_new: bool = self.own.traits.attributes.get(name) != value.as_ref();
         let news: Option<Update> = self.own.attribute(name, value);
         if is_new {
-            self.tell_traits();
+            self.outputs
+                .push_back(ExecutorOutput::Send { message: Message::Traits(self.own.traits.clone()), safe });
         }
         self.tell_news(news);
     }

@@ -6,7 +6,6 @@ use crate::failover::message::{Key, Order, Update};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Moment, Role};
 use crate::policy::plan::Task;
-use crate::policy::score::Score;
 use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 /// The reason of the failure that has a superseded primary restarted.
@@ -36,6 +35,12 @@ impl Executor {
     /// over: the promotion may have begun.
     pub(super) fn note_promotion(&mut self, order: &Order, context: &NodeContext) {
         let Some(key) = order.key.as_ref().filter(|_| order.task == Task::Promote) else { return };
+        if order.slot == self.own.slot {
+            // Only a later view needs it, so it waits for this node's next message.
+            let signal = NodeSignal::Promoted { resource: key.resource.clone(), epoch: context.view.epoch };
+            let (name, value) = SignalChange::Publish(signal).encode();
+            self.own.attribute(&name, value);
+        }
         let name = SignalKind::Primary.about(&key.resource);
         let is_leased: bool =
             context.catalogue.as_ref().is_some_and(|catalogue| catalogue.leased_primaries.contains(key));
@@ -55,7 +60,17 @@ impl Executor {
     pub(super) fn note_demotion(&mut self, update: &Update, context: &NodeContext) {
         let is_heard: bool = context.quorate && !context.is_over && !self.own.traits.is_silent;
         let is_demotion: bool = matches!(update.ended, Some((Task::Demote, _)));
+        if matches!(update.ended, Some((Task::Demote | Task::Stop, true))) {
+            self.own.attribute(SignalKind::Promoted.about(&update.key.resource).attribute(), None);
+        }
+        if self.replaced.contains(&update.key)
+            && let Some(record) = self.own.records.get_mut(&update.key)
+        {
+            // The other instances were notified of its loss before its successor's promotion.
+            record.untold = None;
+        }
         if !update.record.is_active() {
+            self.replaced.remove(&update.key);
             self.demoted_unheard.remove(&update.key);
             self.given_up.remove(&update.key);
         } else if is_demotion && !is_heard && self.has_leased_primary(&update.key) {
@@ -66,14 +81,12 @@ impl Executor {
     }
 
     /// Has the instance restarted, as fencing would. A score that favours its promotion dates from before, and goes too.
-    pub(super) fn give_up_primary(&mut self, key: Key, now: Moment) {
+    pub(super) fn give_up_primary(&mut self, key: Key, is_replaced: bool, now: Moment) {
         self.given_up.insert(key.clone());
-        let score: Option<Score> = self.own.records.get(&key).and_then(|record| record.promotion);
-        if score >= Some(Score::ZERO) {
-            for name in self.own.score_attributes(&key) {
-                self.store_attribute(&name, None);
-            }
+        if is_replaced {
+            self.replaced.insert(key.clone());
         }
+        self.retract_score(&key);
         if let Some(record) = self.own.records.get_mut(&key).filter(|record| record.failed.is_none()) {
             record.fail(Action::Monitor, 0, now);
             let update = Update { key, record: record.clone(), ended: None, reason: SUPERSEDED.to_owned() };

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_common::view::View;
+
 use super::Executor;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::interface::PreparedStart;
@@ -15,6 +17,11 @@ impl Executor {
 
     pub(crate) const fn traits(&self) -> &Traits {
         &self.own.traits
+    }
+
+    /// The last view before which this node may have missed one.
+    pub(crate) const fn rejoined_in(&self) -> View {
+        self.rejoined_in
     }
 
     /// Whether any resource may run here.

@@ -18,6 +18,10 @@ impl Executor {
             // A limit of the lease: see its design page.
             demoted_unheard: _,
             given_up: _,
+            replaced: _,
+            // The next daemon ends the runs of agents, and the restart waits for probes.
+            rejoined_in: _,
+            outdated_scores: _,
             // Of one view.
             orders_received: _,
             has_prepared: _,

@@ -5,7 +5,7 @@
 pub(crate) enum Staleness {
     /// Another node was in maintenance, and the resource may have been moved from there.
     PeerMaintenance,
-    /// The resource was unmanaged, in maintenance or not configured.
+    /// The resource was unmanaged, in maintenance or not configured; or it has lost its score, because its node missed a view.
     Unmanaged,
     /// One of those, or a possible live migration, on a node that shuts down and cannot be probed later.
     Leaving,

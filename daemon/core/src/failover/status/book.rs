@@ -51,7 +51,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// As long as it is not in the view, nothing runs there.
-    pub(super) fn is_clean(&self) -> bool {
+    pub(crate) fn is_clean(&self) -> bool {
         let standing = &self.standing;
         let released = standing.traits.is_released
             && !self.records.values().any(|record| record.is_active() || record.may_arrive);
@@ -127,6 +127,8 @@ pub(crate) struct Book {
     pub(crate) calls: Calls,
     /// The promotions that were dispatched in this view, each with its node.
     promotions: BTreeSet<(u8, Key)>,
+    /// Attributes that one member has set for another, until that one has reported the value itself. By slot and name.
+    pub(crate) unechoed: BTreeMap<(u8, String), Option<String>>,
     /// Whose reports have not come to their end; a bit for each.
     expected: u64,
     reports: BTreeMap<u8, Report>,
@@ -154,6 +156,7 @@ impl Book {
             terms: BTreeMap::new(),
             calls: Calls::default(),
             promotions: BTreeSet::new(),
+            unechoed: BTreeMap::new(),
             expected: u64::MAX,
             reports: BTreeMap::new(),
             reported_locks: Default::default(),
@@ -192,6 +195,7 @@ impl Book {
         self.terms.clear();
         self.calls = Calls::default();
         self.promotions.clear();
+        self.unechoed.clear();
     }
 
     /// All members have reported.
@@ -352,6 +356,8 @@ impl Book {
 
     /// News of a member itself. That a gate has opened, or a watchdog is armed, changes no plan.
     pub(super) fn set_traits(&mut self, from: u8, traits: Traits) -> News {
+        self.unechoed
+            .retain(|(slot, name), value| *slot != from || traits.attributes.get(name) != value.as_ref());
         let Some(node) = self.page(from) else { return News::Nothing };
         // It may not have heard yet that it may go.
         let is_released = traits.is_released || node.standing.traits.is_released;
@@ -390,7 +396,11 @@ impl Book {
             Some(value) => drop(attributes.insert(name.to_string(), value.clone())),
             None => drop(attributes.remove(name)),
         }
-        if is_new { News::Preference } else { News::Nothing }
+        if !is_new {
+            return News::Nothing;
+        }
+        self.unechoed.insert((slot, name.to_owned()), value.cloned());
+        News::Preference
     }
 
     /// Members on which something runs, or is being started.

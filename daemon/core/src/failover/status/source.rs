@@ -9,6 +9,7 @@ use super::ungated::block_ungated;
 use crate::failover::catalogue::{Catalogue, Shelf};
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Definition, Key, STARVING, Version};
+use crate::mutation::Mutation;
 use crate::policy::desired::{Fencing, Memory, Moment};
 use crate::policy::status::{Instance, NodeState, Status};
 
@@ -71,6 +72,16 @@ impl<'a> StatusSource<'a> {
     /// Whether the members can grant a lease.
     pub(crate) fn has_lease_quorum(self) -> bool {
         self.book.has_majority() || self.context.has_survivor
+    }
+
+    /// Whether an absent node may still have the lease for a primary.
+    pub(crate) fn awaits_former_leases(self) -> bool {
+        let context: &NodeContext = self.context;
+        context.admitted != context.view
+            && self.known().is_some_and(|known| !known.leased_primaries.is_empty())
+            && self.has_lease_quorum()
+            && context.resource_nodes().any(|(slot, _)| !context.view.has(slot))
+            && context.mutation != Mutation::EarlyElection
     }
 
     /// The slot of the coordinator; none: there is no view, or there are only witnesses in it.

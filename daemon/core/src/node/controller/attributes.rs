@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 
+use super::attribute_requests::AttributeChange;
 use super::checks::{CheckResult, CheckStep};
 use super::ledger::Ledger;
 use super::{Controller, Output};
@@ -16,7 +17,7 @@ use crate::policy::utilization;
 const ROUTING_ERRORS_MAX: usize = 64;
 
 /// What an agent's attribute belongs to, and how long it lasts.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AttributeScope {
     /// The node with this name, until it restarts.
     Transient(String),
@@ -32,13 +33,8 @@ pub enum AttributeScope {
 
 impl Controller {
     /// An agent has set an attribute, or deleted it.
-    pub(super) fn set_attribute(
-        &mut self,
-        scope: AttributeScope,
-        name: String,
-        value: Option<String>,
-        now_ns: u64,
-    ) {
+    pub(super) fn set_attribute(&mut self, change: AttributeChange) {
+        let AttributeChange { scope, name, value } = change;
         // A permanent attribute of such a name has no effect, and may be deleted.
         let is_deletion: bool = value.is_none() && !matches!(scope, AttributeScope::Transient(_));
         if SignalKind::of(&name).is_some() && !is_deletion {
@@ -48,8 +44,9 @@ impl Controller {
         let ledger: &mut Ledger = &mut self.ledger;
         match (scope, &self.desired) {
             (AttributeScope::Transient(node), _) => {
-                if let Some(slot) = self.nodes.slot_of(&node) {
-                    self.handle(Input::AttributeOf { slot, name, value }, now_ns);
+                let is_present = |slot: &u8| *slot == self.config.own || self.view.has(*slot);
+                if let Some(slot) = self.nodes.slot_of(&node).filter(is_present) {
+                    self.give(Input::AttributeOf { slot, name, value });
                 }
             }
             (AttributeScope::Node(node), _) => ledger.write(Some(node), name, value),
@@ -63,6 +60,50 @@ impl Controller {
                 set_utilization(ledger, desired, own, name, value);
             }
             (_, None) => {}
+        }
+    }
+
+    /// Whether it is a transient attribute of this node.
+    pub(super) fn is_local(&self, change: &AttributeChange) -> bool {
+        matches!(&change.scope, AttributeScope::Transient(node) if self.nodes.slot_of(node) == Some(self.config.own))
+    }
+
+    /// Another member's attribute has no place in the status until that member has reported.
+    pub(super) fn can_send(&self, change: &AttributeChange) -> bool {
+        !matches!(change.scope, AttributeScope::Transient(_))
+            || self.is_local(change)
+            || self.machine.member().is_settled()
+    }
+
+    /// Whether the members have a change, or it can have no effect. `is_sent`: this node has sent it in this view.
+    pub(super) fn has_attribute(&self, change: &AttributeChange, is_sent: bool) -> bool {
+        let AttributeChange { scope, name, value } = change;
+        match scope {
+            _ if SignalKind::of(name).is_some() => is_sent,
+            AttributeScope::Transient(node) => match self.nodes.slot_of(node) {
+                Some(slot) if self.view.has(slot) => {
+                    self.machine.has_attribute(slot, name, value.as_ref(), is_sent)
+                }
+                // An absent node loses its score when it rejoins.
+                _ => self.machine.member().is_settled(),
+            },
+            AttributeScope::Node(node) => self.ledger.is_stored(Some(node), name, value.as_deref()),
+            AttributeScope::Cluster => self.ledger.is_stored(None, name, value.as_deref()),
+            // No promotion rests on these, and the result of the action waits for them.
+            AttributeScope::NodeUtilization(_) | AttributeScope::ResourceUtilization(_) => is_sent,
+        }
+    }
+
+    /// Takes a permanent attribute back from the ledger, and the proposal that may have it.
+    pub(super) fn withdraw_attribute(&mut self, change: &AttributeChange) {
+        let node: Option<String> = match &change.scope {
+            AttributeScope::Node(node) => Some(node.clone()),
+            AttributeScope::Cluster => None,
+            _ => return,
+        };
+        if self.ledger.forget(node, change.name.clone()) {
+            self.ledger.withdraw();
+            self.outputs.push_back(Output::WithdrawProposal);
         }
     }
 

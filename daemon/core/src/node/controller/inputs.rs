@@ -1,7 +1,7 @@
 //! The controller's inputs, and the part that takes each.
 
 use super::{
-    ActionResult, AttributeScope, ClaimResult, Controller, DeviceJob, FenceMethod, RunningAction, place_of,
+    ActionResult, AttributeRequest, ClaimResult, Controller, DeviceJob, FenceMethod, RunningAction, place_of,
 };
 use crate::failover::inspection::{Question, ResourceReload};
 use crate::failover::{Ended, Input, Version};
@@ -33,8 +33,8 @@ pub enum ControllerInput {
     ActionEnded(ActionResult),
     /// This action has not begun within its permission, and asks for another.
     ActionLate(u64),
-    /// An agent has set an attribute, or deleted it.
-    Attribute { scope: AttributeScope, name: String, value: Option<String> },
+    /// An agent sets an attribute, or deletes it.
+    Attribute(AttributeRequest),
     /// The proposal that was made `from` this version has an answer, or could not be made.
     ProposalEnded { from: Version, result: Result<(), String> },
     /// A fence agent has ended.
@@ -97,9 +97,7 @@ impl Controller {
             }
             ControllerInput::ActionEnded(result) => self.action_ended(result, now_ns),
             ControllerInput::ActionLate(id) => self.retry(id),
-            ControllerInput::Attribute { scope, name, value } => {
-                self.set_attribute(scope, name, value, now_ns)
-            }
+            ControllerInput::Attribute(request) => self.request_attribute(request),
             ControllerInput::ProposalEnded { from, result: Ok(()) } => self.ledger.answer(from, now_ns),
             ControllerInput::ProposalEnded { result: Err(why), .. } => self.ledger.give_up(&why),
             ControllerInput::DeviceAnswered { id: DeviceJob::Unfencing(number), answer, reason } => {
@@ -139,6 +137,9 @@ impl Controller {
             }
             ToController::Quorum(quorate) => self.give(Input::Quorum { quorate }),
             ToController::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
+            ToController::MayBegin { id, may, .. } if self.former_leases.has_asked(id) => {
+                self.end_former_leases(may)
+            }
             ToController::MayBegin { id, may, at_ns } if self.claims.has_call(id) => {
                 self.outputs.extend(self.claims.permit(id, may.then_some(at_ns + PERMISSION_NS), now_ns));
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::attribute_requests::AttributeRefusal;
 use super::checks::Check;
 use super::claims::{ClaimEvent, ClaimRun};
 use super::device_order::{DeviceJob, DeviceOrder};
@@ -61,6 +62,8 @@ pub enum Output {
     Reload(ReloadOrder),
     /// All reloads of a request have ended.
     Reloaded { question: Question, results: ReloadResults },
+    /// The tool of an [`AttributeRequest`](super::AttributeRequest) returns, or its agent's run is ended.
+    AttributeAnswer { id: u64, result: Result<(), AttributeRefusal> },
     /// Runs a fence agent.
     Device(DeviceOrder),
     /// Cancels the recurring monitor with this id.

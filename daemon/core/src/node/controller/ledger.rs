@@ -126,6 +126,23 @@ impl Ledger {
         self.attributes.insert((node, name), value);
     }
 
+    /// Takes back a write. Returns whether a proposal may have it.
+    pub(super) fn forget(&mut self, node: Option<String>, name: String) -> bool {
+        self.attributes.remove(&(node, name)).is_some() && self.stage == Stage::Proposed
+    }
+
+    /// Whether this value is committed, and no other is on its way.
+    pub(super) fn is_stored(&self, node: Option<&str>, name: &str, value: Option<&str>) -> bool {
+        let pending: Option<&Option<String>> =
+            self.attributes.get(&(node.map(str::to_owned), name.to_owned()));
+        pending.is_none_or(|pending| pending.as_deref() == value)
+            && self.committed.as_ref().is_some_and(|(_, desired)| desired.notes.find(node, name) == value)
+    }
+
+    pub(super) const fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
     pub(super) fn remember(&mut self, memory: Box<Memory>) {
         self.memory = Some(memory);
     }

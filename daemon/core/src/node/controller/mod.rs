@@ -5,12 +5,14 @@
 
 mod actions;
 mod addresses;
+mod attribute_requests;
 mod attributes;
 mod checks;
 mod claims;
 mod device_order;
 mod devices;
 mod drain;
+mod former_leases;
 mod held_addresses;
 mod inputs;
 mod interface;
@@ -46,6 +48,8 @@ use self::actions::Actions;
 pub use self::actions::{DeathPolicy, RunningAction, brings_up, timeout_ms_of};
 use self::addresses::{Addresses, HotStandby};
 pub use self::addresses::{InheritedAddress, place_of};
+use self::attribute_requests::AttributeRequests;
+pub use self::attribute_requests::{AttributeChange, AttributeRefusal, AttributeRequest};
 pub use self::attributes::AttributeScope;
 use self::checks::Checks;
 pub use self::checks::{Check, CheckResult};
@@ -55,6 +59,7 @@ pub use self::device_order::{DeviceAction, DeviceJob, DeviceOrder, parameters_fo
 use self::devices::DeviceStep;
 pub use self::devices::{DeviceReport, FenceDevices, FenceMethod};
 use self::drain::Drain;
+use self::former_leases::FormerLeases;
 use self::held_addresses::AddressChecks;
 pub use self::inputs::ControllerInput;
 pub use self::interface::{Config, Output, Roster};
@@ -111,6 +116,8 @@ pub struct Controller {
     notifications: Notifications,
     checks: Checks,
     ledger: Ledger,
+    attribute_requests: AttributeRequests,
+    former_leases: FormerLeases,
     drain: Drain,
     /// The last [`Output::Save`].
     saved: RunningState,
@@ -164,6 +171,8 @@ impl Controller {
             notifications: Notifications::new(mutation),
             checks: Checks::default(),
             ledger: Ledger::default(),
+            attribute_requests: AttributeRequests::default(),
+            former_leases: FormerLeases::default(),
             drain: Drain::default(),
             saved: RunningState::default(),
             devices: FenceDevices::new(names.clone()),
@@ -267,7 +276,9 @@ impl Controller {
 
     fn tick(&mut self, now_ns: u64) {
         self.run_operations();
+        self.run_attribute_requests();
         self.run_ledger();
+        self.watch_former_leases();
         let steps = self.checks.poll(now_ns);
         self.follow_checks(steps);
         for resource in self.retries.due(&self.machine, self.desired.as_deref(), now_ns) {
@@ -333,6 +344,7 @@ impl Controller {
             self.address_checks.next_ns,
             self.restarting_peers.joined_by_ns,
             self.ledger.next_timeout(self.now_ns),
+            self.attribute_requests.next_timeout(),
             self.drain.next_timeout(self.now_ns),
             fencing,
         ];
@@ -477,7 +489,9 @@ impl Controller {
             return self.end(id, ended, "another engine has the resource".to_owned(), None);
         }
         if act.resource.kind != Some(Kind::Address) {
-            return self.outputs.push_back(Output::Run { act: act.clone(), begin_by_ns });
+            let act: Act = act.clone();
+            self.retract_absent_scores(&act);
+            return self.outputs.push_back(Output::Run { act, begin_by_ns });
         }
         if self.resumptions.defers(id, &act.key, act.task) {
             return;
@@ -510,6 +524,7 @@ impl Controller {
     }
 
     fn end(&mut self, id: u64, ended: Ended, reason: String, error: Option<HardError>) {
+        self.apply_deferred_attributes(id, ended);
         let key = self.actions.running.get(&id).map(|running| running.act.key.clone());
         if let Some(act) = self.actions.end(id, ended) {
             if act.task == Task::Stop {

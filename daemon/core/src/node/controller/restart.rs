@@ -225,6 +225,7 @@ impl Controller {
             actions: _,
             reloads: _,
             drain: _,
+            attribute_requests: _,
             // Found on the node again: the resources that were left, and the access to storage.
             addresses: _,
             left: _,
@@ -239,6 +240,7 @@ impl Controller {
             // A restart ends with a new view, which renews the metrics of routes and the standby plan.
             routed_moves: _,
             hot_standby: _,
+            former_leases: _,
             view: _,
             view_ns: _,
             is_apart: _,

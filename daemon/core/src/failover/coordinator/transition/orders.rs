@@ -9,6 +9,7 @@ use crate::failover::coordinator::meta::{Meta, meta_of_step};
 use crate::failover::coordinator::migration::settled_arrivals;
 use crate::failover::message::{Key, Order};
 use crate::failover::status::StatusSource;
+use crate::policy::desired::Action;
 use crate::policy::plan::{Step, Task};
 
 /// The order for a step, without meta attributes and dependencies.
@@ -85,4 +86,11 @@ pub(super) fn arrival_probes(
         }
     }
     probes
+}
+
+/// Replicas compare their positions at these notifications, so a lost primary must have stopped committing.
+pub(super) fn is_early_election(source: StatusSource<'_>, order: &Order, catalogue: &Catalogue) -> bool {
+    matches!(order.task, Task::NotifyAfter(Action::Demote) | Task::NotifyBefore(Action::Promote))
+        && order.key.as_ref().is_some_and(|key| catalogue.leased_primaries.contains(key))
+        && source.awaits_former_leases()
 }

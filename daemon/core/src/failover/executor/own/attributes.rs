@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Own;
 use crate::failover::message::{Key, Update};
+use crate::policy::score::Score;
 use crate::policy::signal::{ATTRIBUTE_BYTES_MAX, SIGNALS_MAX, SignalKind};
 
 /// Attributes of a node that agents may set.
@@ -34,8 +35,7 @@ impl Own {
             Some(value) => self.traits.attributes.insert(name.to_string(), value.clone()),
             None => self.traits.attributes.remove(name),
         };
-        let instance = PROMOTION.iter().find_map(|prefix| name.strip_prefix(prefix))?;
-        let key = self.key_of(instance);
+        let key = self.scored_by(name)?;
         let record = self.records.get_mut(&key)?;
         let promotion = value.and_then(|value| value.parse().ok());
         if std::mem::replace(&mut record.promotion, promotion) == promotion {
@@ -46,11 +46,29 @@ impl Own {
 
     /// The attributes that give an instance its promotion score.
     pub(in crate::failover::executor) fn score_attributes(&self, key: &Key) -> Vec<String> {
-        let is_score = |name: &&String| {
-            let instance: Option<&str> = PROMOTION.iter().find_map(|prefix| name.strip_prefix(prefix));
-            instance.is_some_and(|instance| self.key_of(instance) == *key)
-        };
+        let is_score = |name: &&String| self.scored_by(name).as_ref() == Some(key);
         self.traits.attributes.keys().filter(is_score).cloned().collect()
+    }
+
+    /// The instance whose promotion score an attribute is.
+    pub(in crate::failover::executor) fn scored_by(&self, name: &str) -> Option<Key> {
+        PROMOTION.iter().find_map(|prefix| name.strip_prefix(prefix)).map(|instance| self.key_of(instance))
+    }
+
+    /// Whether an instance has a transient score that allows its promotion.
+    pub(in crate::failover::executor) fn has_favourable_score(&self, key: &Key) -> bool {
+        self.records.get(key).is_some_and(|record| record.promotion >= Some(Score::ZERO))
+    }
+
+    /// Removes such a score. Returns whether there was one.
+    pub(in crate::failover::executor) fn drop_score(&mut self, key: &Key) -> bool {
+        let had_score: bool = self.has_favourable_score(key);
+        if had_score {
+            for name in self.score_attributes(key) {
+                self.attribute(&name, None);
+            }
+        }
+        had_score
     }
 
     /// A resource as its agent calls it: a copy may have its number behind the name.

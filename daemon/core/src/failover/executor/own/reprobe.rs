@@ -51,6 +51,27 @@ impl Own {
         self.mark(|key, record| (changed.contains(key) && !record.is_active()).then_some(Staleness::Refresh))
     }
 
+    /// Ends an instance's monitors, which the next plan starts again. It may have to be probed before.
+    pub(in crate::failover::executor) fn renew_checks(
+        &mut self,
+        key: &Key,
+        needs_probe: bool,
+        outputs: &mut impl Extend<ExecutorOutput>,
+    ) {
+        if let Some(record) = self.records.get_mut(key) {
+            end_monitors(&mut self.acts, (key, record), outputs);
+        }
+        if needs_probe {
+            self.mark(|marked, _| (marked == key).then_some(Staleness::Unmanaged));
+        }
+    }
+
+    /// The instance of a running probe or monitor.
+    pub(in crate::failover::executor) fn checked_by(&self, id: u64) -> Option<&Key> {
+        let (key, task) = self.acts.get(&id)?;
+        matches!(task, Task::Probe | Task::Monitor(_)).then_some(key)
+    }
+
     fn has_other_agent(&self, key: &Key, catalogue: &Catalogue) -> bool {
         // Otherwise the probe and this comparison may use different configurations, and never agree.
         let can_read: bool = self.traits.unread == Version::default();

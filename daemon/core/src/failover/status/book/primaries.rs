@@ -19,6 +19,11 @@ impl Book {
         (primaries.next().is_none() && !self.is_silent(slot)).then_some(slot)
     }
 
+    /// Whether a member with an open gate has the promoted role.
+    pub(crate) fn has_serving_primary(&self, key: &Key) -> bool {
+        self.runners(key).any(|(slot, record)| record.reaches(Role::Promoted) && !self.is_silent(slot))
+    }
+
     /// Whether a member's gate is shut, and another node may have been promoted since it was last open.
     pub(crate) fn is_in_doubt(&self, slot: u8, key: &Key) -> bool {
         let is_promoted_anew: bool = self.promotions.contains(&(slot, key.clone()));
@@ -57,6 +62,7 @@ impl Book {
         {
             instance.failed = instance.failed.or(Some(Failed { action: Action::Monitor, interval_ms: 0 }));
             instance.promotion_score = Some(Score::MINUS_INFINITY);
+            instance.superseded = true;
         }
     }
 }

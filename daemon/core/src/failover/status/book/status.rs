@@ -260,6 +260,7 @@ fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> In
         untold: record.untold.filter(|_| catalogue.notifies(&key.resource)),
         unsought: false,
         unverified: false,
+        superseded: false,
     }
 }
 

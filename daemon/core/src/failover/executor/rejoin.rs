@@ -1,0 +1,55 @@
+//! What a replica loses when its node has missed a view.
+//!
+//! The primary may have gone on without it, and an agent cannot lower the transient score of an absent node. So the score ends
+//! with the absence, as it would with a fencing, and a probe lets the agent set it again.
+
+use super::Executor;
+use crate::failover::context::NodeContext;
+use crate::failover::message::{Ended, Key};
+use crate::mutation::Mutation;
+use crate::policy::desired::Role;
+
+impl Executor {
+    /// The gate is shut at the beginning of this view. The node's report follows, so no update is sent.
+    pub(super) fn rejoin(&mut self, context: &NodeContext) {
+        self.rejoined_in = context.view;
+        if context.mutation == Mutation::AbsentScoreKept {
+            return;
+        }
+        let replicas = self.own.records.iter().filter(|(_, record)| !record.reaches(Role::Promoted));
+        let replicas: Vec<(Key, Role)> = replicas.map(|(key, record)| (key.clone(), record.role)).collect();
+        for (key, role) in replicas {
+            if role == Role::Started {
+                // The previous daemon has left it, and it may be the primary.
+                if self.own.has_favourable_score(&key) {
+                    self.outdated_scores.insert(key);
+                }
+                continue;
+            }
+            let had_score: bool = self.own.drop_score(&key);
+            if role == Role::Unpromoted {
+                self.own.renew_checks(&key, had_score, &mut self.outputs);
+            }
+        }
+    }
+
+    /// A probe or a monitor is about to give an instance its role. A replica keeps only a score that was set since the absence.
+    pub(super) fn review_score(&mut self, id: u64, ended: Ended) {
+        if self.outdated_scores.is_empty() || ended == Ended::Cancelled {
+            return;
+        }
+        let Some(key) = self.own.checked_by(id).cloned() else { return };
+        if self.outdated_scores.remove(&key) && ended != Ended::Promoted {
+            self.retract_score(&key);
+        }
+    }
+
+    /// Removes a score that favours an instance's promotion, and tells the members.
+    pub(super) fn retract_score(&mut self, key: &Key) {
+        if self.own.has_favourable_score(key) {
+            for name in self.own.score_attributes(key) {
+                self.store_attribute(&name, None);
+            }
+        }
+    }
+}
