@@ -57,6 +57,10 @@ exemptions! {
     LateNode: "Late node",
     /// A node has really failed in a benchmark's silence, and its protection has yet to end.
     SilencedNode: "Failure during a benchmark",
+    /// By a database agent's own records, no instance that can run is fit for a promotion.
+    NoCandidate: "No replica to promote",
+    /// PAF compares only the instances that run, and none of them has an acknowledged write.
+    AbsentWrite: "Write on no running replica",
     /// A node cannot read the configuration.
     OldBuild: "Older release",
 }
