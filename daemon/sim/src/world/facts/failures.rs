@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringbeat_core::policy::desired::{Action, Desired, OnFail};
+use ringbeat_core::policy::desired::{Action, Desired, OnFail, Role};
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Failure {
@@ -92,7 +92,14 @@ pub(crate) fn related<'a>(desired: &'a Desired, name: &'a str) -> BTreeSet<&'a s
     let groups = desired.groups.iter().map(|it| it.members.iter().chain([&it.name]).collect());
     let orders = desired.orders.iter().map(|it| it.first.iter().chain(&it.then).collect());
     let colocations = desired.colocations.iter().map(|it| it.resource.iter().chain(&it.with).collect());
-    let ties: Vec<Vec<&String>> = groups.chain(orders).chain(colocations).collect();
+    let is_followed = |clone: &String| {
+        desired
+            .colocations
+            .iter()
+            .any(|it| it.with.as_ref() == Some(clone) && it.with_role == Some(Role::Promoted))
+    };
+    let primaries = desired.clones.iter().filter(|it| is_followed(&it.name)).map(|it| vec![&it.name, &it.of]);
+    let ties: Vec<Vec<&String>> = groups.chain(orders).chain(colocations).chain(primaries).collect();
     let mut names = BTreeSet::from([name]);
     for tie in ties.iter().cycle().take(ties.len() * ties.len()) {
         if tie.iter().any(|it| names.contains(it.as_str())) {
