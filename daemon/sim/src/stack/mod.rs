@@ -2,6 +2,7 @@
 
 mod bursts;
 mod coordinator;
+mod databases;
 mod devices;
 mod engine_change;
 mod exclusions;

@@ -105,6 +105,37 @@ fn escaped(number: u64) -> Seed {
     seed
 }
 
+/// The same without fence devices. Nothing is promoted, so no service is due.
+fn escaped_unfenced(number: u64) -> Seed {
+    escaped(number)
+        .edit(0, |desired| (desired.cluster.stonith_enabled, desired.fence_devices) = (false, Vec::new()))
+}
+
+/// Neither the lease nor fencing protects the database, so both sides of a partition have a primary and its floating IP. The
+/// former primary's node is preferred. In every other history an agent holds the address.
+fn rivals(number: u64) -> Seed {
+    let address: &str = [
+        "kind = 'ocf', agent = 'heartbeat:IPaddr2', meta = { fence = 'none' }",
+        "kind = 'address', parameters = { address = '192.0.2.1/24', interface = 'eth0' }",
+    ][(number % 2) as usize];
+    let rest: Desired = toml::from_str(&format!(
+        "resource = [{{ name = 'ip', {address} }}]
+         colocation = [{{ name = 'with', resource = 'ip', with = 'dbs', with_role = 'promoted' }}]
+         location = [{{ name = 'home', resource = 'dbs', node = 'n0', score = 100, role = 'promoted' }}]"
+    ))
+    .unwrap();
+    replaced(number).edit(0, |desired| {
+        desired.resources[0].meta.fence = Some(Fence::None);
+        desired.resources.extend(rest.resources.clone());
+        (desired.colocations, desired.locations) = (rest.colocations.clone(), rest.locations.clone());
+    })
+}
+
+#[test]
+fn the_primary_with_the_clients_stays() {
+    holds(60, rivals);
+}
+
 #[test]
 fn leased_primaries_keep_their_promises() {
     holds(200, random);
@@ -178,6 +209,7 @@ fn a_short_outage_costs_no_primary() {
 #[test]
 fn an_escaped_primary_is_fenced() {
     holds(20, escaped);
+    holds(20, escaped_unfenced);
 }
 
 caught! {
@@ -187,4 +219,6 @@ caught! {
     superseded_stays: service by SupersededStays in forgotten;
     booted_in_front: newest_primary by BootedInFront in forgotten;
     escape_ignored: single_active by EscapeIgnored in escaped;
+    escaped_replaced: single_active by EscapedReplaced in escaped_unfenced;
+    earlier_primary_stays: latest_primary by EarlierPrimaryStays in rivals;
 }

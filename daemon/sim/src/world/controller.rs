@@ -221,7 +221,8 @@ impl World {
                 }
             }
             NodeOutput::Notice(notice) => self.note(|| format!("{slot}: {}", notice.text)),
-            // The simulated agents do not read the status, and the simulated machines have no files to check.
+            NodeOutput::AttributeAnswer { id, result } => self.answer_tool(slot, id, result.is_ok()),
+            // The simulated agents read the status itself, and the simulated machines have no files to check.
             NodeOutput::StatusChanged | NodeOutput::Ports(_) => {}
             NodeOutput::Query { question, .. }
             | NodeOutput::Validate { question, .. }

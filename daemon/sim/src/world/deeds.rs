@@ -47,6 +47,7 @@ impl World {
             | Deed::RestartByHand(_)
             | Deed::Tamper(..)
             | Deed::Unplug(..)
+            | Deed::IsolateServer(..)
             | Deed::Recreate(_) => self.is_stormy(),
             Deed::Fence(slot, _)
             | Deed::Vouch(slot, _)
@@ -116,6 +117,7 @@ impl World {
                 self.set_carrier(slot, false);
                 self.after(u64::from(ms) * MS, Event::Above(Happening::Plugged(slot)));
             }
+            Deed::IsolateServer(slot, ms) => self.isolate_server(slot, u64::from(ms) * MS),
             Deed::Leave(slot) => self.shut_down(slot),
             Deed::Lose(slot) => {
                 let lasts_ns = self.dice.within(50, 2000) * MS;

@@ -3,15 +3,16 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
-use ringbeat_adapters::node::{NodeInput, StoredHistory};
-use ringbeat_agents::{Attribute, Report, Scope};
+use ringbeat_adapters::node::{JobOwner, NodeInput, StoredHistory};
+use ringbeat_agents::{Attribute, AttributeCall, Report, Scope};
 use ringbeat_core::failover::{Act, Ended, Key, StoredAbsence};
 use ringbeat_core::node::floating::{self, inherited};
 use ringbeat_core::node::messages::AddressOrder;
 use ringbeat_core::node::restart::{Inheritance, LeftResource, RestartState};
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
-use ringbeat_core::policy::desired::{Action, Desired, Fence, NotifyState};
+use ringbeat_core::policy::desired::{Action, Desired, Fence, Kind, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
 use crate::world::controller::read_as;
@@ -71,10 +72,14 @@ impl World {
             actions::of_former_view,
             undisturbed::by_action,
             needless::stop,
+            promises::latest_primary::broken,
         ];
         self.wrong.extend(rules.map(|broken| broken(self, slot, act)).into_iter().flatten());
         promises::operations::note_action(self, slot, act);
         self.note_instance(slot, act);
+        if act.task == Task::Start {
+            self.upper.last_starts.insert(act.key.resource.clone(), slot);
+        }
         self.upper.number += 1;
         self.upper.plans.begun(act, self.upper.number);
         self.upper.number
@@ -139,6 +144,9 @@ impl World {
                 Fate::Hangs => 1000 * MS + self.dice.within(0, 100 * MS),
                 _ => self.dice.within(MS / 10, self.upper.story.agents_ms * MS),
             };
+        if self.is_database(&act.key) {
+            return self.begin_database_action(slot, act, (number, fate), wait_ns);
+        }
         let boot = self.upper.machines[usize::from(slot)].boot;
         let act = Box::new(act);
         self.after(wait_ns, Event::Above(Happening::Acted { slot, boot, session, number, act, fate }));
@@ -183,13 +191,18 @@ impl World {
                 } else if act.task == Task::MigrateFrom {
                     is_well &= machine.agents.running.contains_key(&act.key);
                 }
+                let can_be_killed: bool = !is_well && self.can_be_killed(slot, &act);
+                if can_be_killed && self.is_present(slot, session) {
+                    is_well = self.kill_instance(slot, &act);
+                }
                 let ended = self.upper.machines[usize::from(slot)].agents.end(&act, is_well);
                 if act.task == Task::Start && self.upper.story.crashing >> slot & 1 == 1 {
                     self.upper.machines[usize::from(slot)].end(&act.key);
                     self.note_failure(slot, Some(&act.key.resource), Action::Monitor);
                 }
                 if ended == Ended::Failed {
-                    let action = if act.task == Task::Stop { Action::Stop } else { Action::Start };
+                    let action =
+                        if act.task == Task::Stop && !can_be_killed { Action::Stop } else { Action::Start };
                     self.note_failure(slot, Some(&act.key.resource), action);
                     // The node cannot rule out that the resource runs.
                     let is_unknown = act.task == Task::Probe && act.fence == Fence::Required;
@@ -222,7 +235,7 @@ impl World {
                     if act.task == Task::Start
                         || act.task == Task::Probe && !self.upper.story.sets_scores_once
                     {
-                        self.wants_promotion(slot, &act.key, ended);
+                        self.wants_promotion(slot, act.id, &act.key, ended);
                     }
                     self.report_escape(slot, act.id, ended);
                     self.end_action(slot, act.id, ended);
@@ -232,6 +245,30 @@ impl World {
             Happening::Switched(call) => self.end_device_call(call),
             _ => {}
         }
+    }
+
+    /// An agent cannot stop its instance, and the instance is behind the gate. That excuses no outage.
+    fn can_be_killed(&self, slot: u8, act: &Act) -> bool {
+        let machine = &self.upper.machines[usize::from(slot)];
+        let has_on_fail: bool =
+            act.resource.operations.iter().any(|it| it.action == Action::Stop && it.on_fail.is_some());
+        (act.task, act.fence, act.resource.kind) == (Task::Stop, Fence::Lease, Some(Kind::Ocf))
+            && machine.agents.running.contains_key(&act.key)
+            && machine.gate(&act.key) == Gate::Leased
+            && !has_on_fail
+    }
+
+    /// Returns whether the daemon has allowed it.
+    fn kill_instance(&mut self, slot: u8, act: &Act) -> bool {
+        let daemon = self.daemon(slot);
+        let job: Option<u64> = daemon.failover.jobs().id(&JobOwner::Action(act.id));
+        let is_allowed: bool =
+            job.and_then(|job| daemon.agent_jobs.get(&job)).is_some_and(|it| it.accepts_hung);
+        if is_allowed {
+            self.note_failure(slot, Some(&act.key.resource), Action::Start);
+            self.tell_failover(slot, NodeInput::Agent(Report::Killed { resource: act.key.name() }));
+        }
+        is_allowed
     }
 
     /// Something arrives on another machine, if there is one: whatever is said of it.
@@ -266,13 +303,26 @@ impl World {
             return;
         };
         let key = key.clone();
-        let ended = self.upper.machines[usize::from(slot)].agents.look(&key);
-        if !self.upper.story.sets_scores_once {
-            self.wants_promotion(slot, &key, ended);
-        }
-        let node = &self.nodes[usize::from(slot)];
         let (session, wait_ns) = (node.session, self.dice.within(150, 250) * MS);
         self.after(wait_ns, Event::Above(Happening::Looks { slot, session, id }));
+        if self.is_database(&key) {
+            self.begin_database_monitor(slot, id);
+        } else {
+            self.end_monitor(slot, id, true);
+        }
+    }
+
+    /// A run of a recurring monitor ends.
+    pub(super) fn end_monitor(&mut self, slot: u8, id: u64, is_well: bool) {
+        let agents = &self.upper.machines[usize::from(slot)].agents;
+        let Some(key) = agents.monitors.get(&id).cloned() else { return };
+        let ended: Ended = if is_well { agents.look(&key) } else { Ended::Failed };
+        if !is_well {
+            self.note_failure(slot, Some(&key.resource), Action::Monitor);
+        }
+        if !self.upper.story.sets_scores_once {
+            self.wants_promotion(slot, id, &key, ended);
+        }
         self.report_escape(slot, id, ended);
         self.end_action(slot, id, ended);
     }
@@ -292,13 +342,19 @@ impl World {
     }
 
     /// Agents say how much they want to be promoted whenever they look.
-    fn wants_promotion(&mut self, slot: u8, key: &Key, ended: Ended) {
-        if matches!(ended, Ended::Well | Ended::Promoted) && self.upper.cloned.contains(&key.resource) {
+    fn wants_promotion(&mut self, slot: u8, action: u64, key: &Key, ended: Ended) {
+        if matches!(ended, Ended::Well | Ended::Promoted)
+            && self.upper.cloned.contains(&key.resource)
+            && !self.is_database(key)
+            && let Some(order) = self.daemon(slot).failover.jobs().id(&JobOwner::Action(action))
+        {
             let is_changing = self.upper.story.has_changing_scores && self.calm.is_none();
             let score = if is_changing { 5 + self.now_ns / MS % 3 * u64::from(slot) } else { 10 };
             let (name, value) = (format!("master-{}", key.resource), Some(score.to_string()));
             let attribute = Attribute { scope: Scope::Passing, node: format!("n{slot}"), name, value };
-            self.tell_failover(slot, NodeInput::Agent(Report::Attributes(vec![attribute])));
+            // This agent does not wait for the answer.
+            let call = AttributeCall { id: 0, order, attribute, remaining: Duration::from_secs(1) };
+            self.tell_failover(slot, NodeInput::Agent(Report::Attribute(call)));
         }
     }
 

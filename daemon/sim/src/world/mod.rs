@@ -6,6 +6,7 @@ mod addresses;
 pub(crate) mod administrator;
 mod agents;
 pub(crate) mod controller;
+pub(crate) mod database;
 mod deeds;
 mod digest;
 mod facts;
@@ -260,6 +261,9 @@ impl World {
         }
         world.after(MS, Event::Above(Happening::First));
         world.after(MS, Event::Talk);
+        if world.upper.database.is_some() {
+            world.after(MS, Event::Above(Happening::Database));
+        }
         world.after(LOOK_NS, Event::Look);
         world
     }

@@ -8,6 +8,7 @@ use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::node::admin::HostAction;
 
 use super::administrator::Administrator;
+use super::database::Database;
 use super::fence_devices::{DeviceCall, PowerSwitch};
 use super::former_engine::FormerEngine;
 use super::hands::Fate;
@@ -27,6 +28,8 @@ use crate::adversaries::state::log::Log;
 pub(crate) enum Happening {
     First,
     Deed(usize),
+    /// The database's servers, client and agents take a step.
+    Database,
     HostStep(HostAction, u8),
     /// A job of the agents' thread has a result, other than an action or a fence agent.
     JobEnds {
@@ -147,6 +150,9 @@ pub(crate) struct Upper {
     pub(crate) is_doubled: bool,
     pub(crate) doubles: Doubles,
     pub(crate) tenures: promises::newest_primary::Tenures,
+    pub(crate) database: Option<Database>,
+    /// The node on which each resource was started last.
+    pub(crate) last_starts: BTreeMap<String, u8>,
     pub(crate) plans: PlanLog,
     pub(crate) statuses: Statuses,
     pub(crate) scripts: Vec<ScriptRun>,
@@ -172,6 +178,8 @@ impl Upper {
             is_doubled: false,
             doubles: Doubles::new(),
             tenures: BTreeMap::new(),
+            database: story.database.map(|agent| Database::new(agent, plan.nodes)),
+            last_starts: BTreeMap::new(),
             plans: PlanLog::default(),
             statuses: Statuses::new(),
             scripts: Vec::new(),
@@ -220,6 +228,7 @@ impl World {
         let (slot, session, id) = match &event {
             Happening::First => return self.first_of_all(),
             Happening::Deed(number) => return self.deed(*number),
+            Happening::Database => return self.tick_database(),
             Happening::HostStep(action, slot) => return self.host_step(*action, *slot),
             Happening::Plugged(slot) => return self.set_carrier(*slot, true),
             Happening::Provider(call) => return self.answer_call(*call),

@@ -16,6 +16,7 @@ use ringbeat_core::state::Entry;
 use crate::clock::RATES;
 use crate::splitmix::SplitMix;
 use crate::world::administrator::Command;
+use crate::world::database::DatabaseAgent;
 use crate::world::plan::{Fault, MS, Plan};
 use crate::world::promises::undisturbed::Steady;
 use crate::world::wanted::{add_addresses, desired, make_promotable};
@@ -52,6 +53,8 @@ pub(crate) enum Deed {
     Tamper(u8, u8),
     /// The service interface has no carrier for so many ms.
     Unplug(u8, u16),
+    /// No replication of the database reaches a node for so many ms.
+    IsolateServer(u8, u16),
     /// The service interface is deleted and created again.
     Recreate(u8),
     /// A daemon is asked for a graceful restart, which waits for its actions.
@@ -75,7 +78,7 @@ impl Deed {
             Self::Lose(_) => 5,
             Self::Vouch(..) | Self::Recover(_) => 6,
             Self::Tamper(..) => 7,
-            Self::Unplug(..) => 8,
+            Self::Unplug(..) | Self::IsolateServer(..) => 8,
             Self::Recreate(_) => 9,
             Self::Restart(_) | Self::Command(..) | Self::Attribute(_) => 10,
         }
@@ -127,6 +130,8 @@ pub(crate) struct Story {
     pub(crate) deeds: Vec<(u64, Deed)>,
     /// What goes wrong just when something happens: the so-manieth thing that does, on the node where it does.
     pub(crate) traps: Vec<(u64, Trap)>,
+    /// The resource `db` has data, and this agent.
+    pub(crate) database: Option<DatabaseAgent>,
     pub(crate) agents: Odds,
     /// The longest that one takes which does not hang.
     pub(crate) agents_ms: u64,

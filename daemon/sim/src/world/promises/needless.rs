@@ -2,8 +2,10 @@
 //!
 //! A graceful restart, a reload, a full disk, a drifting clock, the end of a hold and the loss of one of two links never do.
 
+use std::collections::BTreeSet;
+
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::{Fence, Kind, PlacementStrategy};
+use ringbeat_core::policy::desired::{Desired, Fence, Kind, PlacementStrategy};
 use ringbeat_core::policy::plan::Task;
 
 use super::single_active::{NOTICE_NS, is_availability_first};
@@ -72,6 +74,15 @@ pub(crate) fn reset(world: &World, slot: u8) -> Option<Broken> {
     .then(|| ("needless_reset", format!("the watchdog of {slot} resets it")))
 }
 
+/// Whether a constraint can take the promoted role from an instance. A resource that only follows the primary cannot.
+fn may_lose_role(desired: &Desired, name: &str, related: &BTreeSet<&str>) -> bool {
+    let clone: Option<&String> =
+        desired.clones.iter().find(|clone| clone.of == name).map(|clone| &clone.name);
+    let is_related = |resource: &String| related.contains(resource.as_str()) || Some(resource) == clone;
+    desired.locations.iter().any(|location| is_related(&location.resource))
+        || desired.colocations.iter().any(|colocation| colocation.resource.as_ref() == clone)
+}
+
 pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let (episode, failures, name) = (&world.facts.episode, &world.facts.failures, act.key.resource.as_str());
     let desired = world.facts.desired().filter(|_| matches!(act.task, Task::Stop | Task::Demote))?;
@@ -80,9 +91,13 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         return None;
     }
     let (names, absent) = (related(desired, name), episode.impaired | episode.leaving | episode.dead);
-    let may_move = desired.defaults.resource_stickiness.is_none()
-        || names.len() > 1
-        || desired.locations.iter().any(|it| it.resource == name);
+    let may_move = if act.task == Task::Demote {
+        may_lose_role(desired, name, &names)
+    } else {
+        desired.defaults.resource_stickiness.is_none()
+            || names.len() > 1
+            || desired.locations.iter().any(|it| it.resource == name)
+    };
     // As in Pacemaker, a lost node's resources are placed before clones, and can take an instance's capacity.
     let may_be_displaced = desired.cluster.placement_strategy != PlacementStrategy::Default
         && desired.clones.iter().any(|it| it.of == name);

@@ -203,6 +203,7 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
             || Exemption::UnmanagedMember.excuses(has_unmanaged_rival(world, desired, resource))
             || Exemption::FailedResource.excuses(members & eligible & !banned == 0)
             || lacks_state(world, members, eligible & !banned)
+            || Exemption::NoCandidate.excuses(world.lacks_database_candidate(members & eligible & !banned))
             || Exemption::NoFencing.excuses(awaits_fencing(
                 world,
                 members,
