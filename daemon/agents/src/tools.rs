@@ -1,7 +1,7 @@
 //! The programs that OCF agents call to ask the cluster, and to tell it something; and what they answer from.
 //!
-//! Debian's agents know those of Pacemaker. Ours are scripts that read one file and write another, both without a name: there is no
-//! socket to ask, and nothing that hangs. `tools/common` says what stands there.
+//! Debian's agents know those of Pacemaker. Ours are scripts that read one file and write another, both without a name. A tool
+//! that has written a change waits until the members have it. `tools/common` describes the files.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -73,7 +73,7 @@ impl Known {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
+    use std::process::{Child, Command};
 
     use tempfile::TempDir;
 
@@ -93,6 +93,14 @@ mod tests {
         folder: TempDir,
         known: Known,
         slate: Slate,
+        /// Answers each tool at once.
+        daemon: Child,
+    }
+
+    impl Drop for Run {
+        fn drop(&mut self) {
+            let _ = (self.daemon.kill(), self.daemon.wait());
+        }
     }
 
     impl Run {
@@ -101,7 +109,10 @@ mod tests {
             install(folder.path()).expect("they can be written");
             let mut known = Known::new().expect("a file");
             known.tell(KNOWN).expect("there is room");
-            Self { folder, known, slate: Slate::new().expect("a file") }
+            let slate = Slate::new().expect("a file");
+            let echo = r#"exec cat <"$RINGBEAT_CALLS" 1<>"$RINGBEAT_ANSWERS""#;
+            let daemon = Command::new("/bin/sh").args(["-c", echo]).envs(slate.variables()).spawn();
+            Self { folder, known, slate, daemon: daemon.expect("a shell") }
         }
 
         /// What a tool prints, and its exit code.
@@ -109,7 +120,7 @@ mod tests {
             let mut command = Command::new("/bin/sh");
             let path = format!("{}:/usr/bin:/bin", self.folder.path().display());
             command.args(["-c", line]).env_clear().env("PATH", path).env("OCF_RESOURCE_INSTANCE", "db");
-            command.envs([self.known.variable(), self.slate.variable()]);
+            command.envs([self.known.variable()]).envs(self.slate.variables());
             let output = command.output().expect("a shell");
             let errors = String::from_utf8_lossy(&output.stderr);
             let code = output.status.code().expect("it has ended by itself");
@@ -133,7 +144,7 @@ mod tests {
     /// As the tools of Pacemaker 2.1.5 answer for a cluster like this one.
     #[test]
     fn questions_are_answered_as_agents_expect_it() {
-        let run = Run::new();
+        let mut run = Run::new();
         for (line, output, code) in [
             ("crm_attribute -N n1 -l reboot -n master-db -G", "scope=status  name=master-db value=10\n", 0),
             ("crm_attribute -N N1 -l reboot --name master-db --quiet", "10\n", 0),
@@ -193,12 +204,12 @@ mod tests {
         ] {
             assert_eq!(run.call(line), (output.to_owned(), code), "{line}");
         }
-        assert_eq!(run.slate.read(), []);
+        assert_eq!(run.slate.unread(), []);
     }
 
     #[test]
     fn what_a_run_has_set_it_is_answered_and_the_cluster_is_told() {
-        let run = Run::new();
+        let mut run = Run::new();
         let quietly = |line: &str| assert_eq!(run.call(line), (String::new(), 0), "{line}");
         for line in [
             "crm_attribute -p -v -INFINITY",
@@ -212,7 +223,6 @@ mod tests {
             "crm_resource -r db -z -p memory -v 512",
             "crm_resource --resource=db --utilization --delete-parameter=cpu",
             "crm_attribute -t nodes --node n1 -z -n cpu -v 4",
-            // Nobody has it there any more.
             "attrd_updater -n ping -N n3 -D",
         ] {
             quietly(line);
@@ -233,6 +243,7 @@ mod tests {
             Attribute { scope, node, name, value: value.map(str::to_owned) }
         };
         let wanted = [
+            set(Scope::Passing, "n1", "master-db", Some("-INFINITY")),
             set(Scope::Passing, "n2", "master-db", None),
             set(Scope::Passing, "n1", "master-db", Some("100")),
             set(Scope::Lasting, "n3", "data", Some("DIS CONNECT")),
@@ -243,15 +254,15 @@ mod tests {
             set(Scope::ResourceUtilization, "db", "memory", Some("512")),
             set(Scope::ResourceUtilization, "db", "cpu", None),
             set(Scope::NodeUtilization, "n1", "cpu", Some("4")),
+            set(Scope::Passing, "n3", "ping", None),
         ];
-        assert_eq!(run.slate.read(), wanted);
+        assert_eq!(run.slate.unread(), wanted);
     }
 
     #[test]
     fn what_cannot_be_set_is_refused() {
-        let run = Run::new();
+        let mut run = Run::new();
         for (line, code) in [
-            ("crm_attribute -N n3 -l reboot -n a -v 1", 105),
             ("crm_attribute -N n9 -l reboot -n a -v 1", 105),
             ("crm_attribute -n stonith-enabled -v true", 69),
             ("crm_attribute -t nodes -z -n cpu -v many", 64),
@@ -267,11 +278,11 @@ mod tests {
             ("crm_attribute --nonsense", 64),
             ("crm_resource -B -r db -N n2", 69),
             ("crm_resource -B -r web", 69),
-            ("RINGBEAT_ATTRIBUTES=/dev/null crm_attribute -p -v 1", 102),
+            ("RINGBEAT_CALLS=/dev/null crm_attribute -p -v 1", 102),
             ("RINGBEAT_CLUSTER= crm_attribute -p -v 1", 102),
         ] {
             assert_eq!(run.call(line), (String::new(), code), "{line}");
         }
-        assert_eq!(run.slate.read(), []);
+        assert_eq!(run.slate.unread(), []);
     }
 }

@@ -86,7 +86,8 @@ fn stateful_has_roles_and_scores() {
         stateful.expect(action, Code::Success);
         let (name, node) = ("master-stateful".to_owned(), "n1".to_owned());
         let score = Attribute { scope: Scope::Passing, node, name, value: score.map(str::to_owned) };
-        assert_eq!(stand.others.take(), [Report::Attributes(vec![score])], "{action:?}");
+        let reports = stand.others.take();
+        assert!(matches!(&reports[..], [Report::Attribute(call)] if call.attribute == score), "{reports:?}");
     };
     sets(Action::Start, Some("5"));
     stateful.expect(MONITOR, Code::Success);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::{MONITOR, PATIENCE, Stand, count_processes, is_alive, now_ns, odd_stand, until};
 use ringbeat_agents::metadata::Metadata;
-use ringbeat_agents::{Action, Agent, Code, Every, OUTPUT_MAX, Order, Report, Service};
+use ringbeat_agents::{Action, Agent, AttributeCall, Code, Every, OUTPUT_MAX, Order, Report, Service};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn odd(stand: &Stand, resource: &str, action: Action, does: &str) -> Order {
@@ -57,13 +57,51 @@ fn what_a_monitor_sets_is_told_each_time() {
     order.every = Some(Every { interval: Duration::from_millis(10), failures: 1 });
     stand.agents.order(order);
     for count in ["1", "2", "3"] {
-        let set = stand.wait(|report| match report {
-            Report::Attributes(attributes) => Some(attributes.clone()),
-            _ => None,
-        });
-        let set: Vec<_> = set.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
-        assert_eq!(set, [("calls", Some(count))]);
+        let set = next_call(&stand).attribute;
+        assert_eq!((set.name.as_str(), set.value.as_deref()), ("calls", Some(count)));
     }
+}
+
+fn next_call(stand: &Stand) -> AttributeCall {
+    stand.wait(|report| match report {
+        Report::Attribute(call) => Some(call.clone()),
+        _ => None,
+    })
+}
+
+#[test]
+fn an_agent_goes_on_only_when_the_members_have_its_attribute() {
+    let Some(stand) = odd_stand() else { return };
+    stand.agents.inform("own n1\nnode 1 n1 member\n".to_owned());
+    stand.confirms_attributes.set(false);
+    for (answer, code) in [(Err("cut off".to_owned()), Code::Generic), (Ok(()), Code::Success)] {
+        let mark = stand.path("went-on");
+        let order = with(odd(&stand, "a", Action::Start, "record"), "mark", &mark.display().to_string());
+        let id = order.id;
+        stand.agents.order(order);
+        let call = next_call(&stand);
+        std::thread::sleep(Duration::from_millis(100));
+        assert!(!mark.exists());
+
+        stand.agents.answer(call.id, answer.clone());
+        let outcome = stand.outcome(id);
+        assert_eq!((outcome.code, mark.exists()), (code, answer.is_ok()));
+        assert_eq!(outcome.reason, answer.err().unwrap_or_default());
+    }
+}
+
+#[test]
+fn a_server_that_its_agent_cannot_stop_is_killed_only_behind_the_gate() {
+    let Some(stand) = odd_stand() else { return };
+    for (resource, is_gated) in [("a", true), ("b", false)] {
+        let pid_file = stand.path(resource).display().to_string();
+        let start = with(odd(&stand, resource, Action::Start, "leave"), "pid_file", &pid_file);
+        assert_eq!(stand.run(Order { is_gated, ..start }).code, Code::Success);
+        let stop = with(odd(&stand, resource, Action::Stop, "exit"), "code", "1");
+        let outcome = stand.run(Order { is_gated, accepts_hung: true, ..stop });
+        assert_eq!((outcome.code == Code::Success, stand.processes(resource) == 0), (is_gated, is_gated));
+    }
+    assert!(stand.others.take().contains(&Report::Killed { resource: "a".to_owned() }));
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Slate {
     }
 
     /// The changes since the last call, in order.
-    fn unread(&mut self) -> Vec<Attribute> {
+    pub(crate) fn unread(&mut self) -> Vec<Attribute> {
         let lines = (&mut self.changes).split(b'\n').map_while(Result::ok);
         lines.filter_map(|line| attribute(&String::from_utf8_lossy(&line))).collect()
     }

@@ -31,6 +31,8 @@ pub struct Stand {
     pub tree: Tree,
     /// Reports that were passed over.
     pub others: RefCell<Vec<Report>>,
+    /// Whether each call of a tool is answered as soon as it is read.
+    pub confirms_attributes: Cell<bool>,
     next_id: Cell<u64>,
     ocf_root: String,
 }
@@ -77,7 +79,8 @@ impl Stand {
         let agents = Agents::start(settings, enter).expect("a thread");
         let (others, next_id) = (RefCell::default(), Cell::new(1));
         let ground = Ground { path: tree.path().to_owned(), is_handed_on: false };
-        Self { agents, folder, tree, others, next_id, ocf_root: root.to_owned(), ground }
+        let confirms_attributes = Cell::new(true);
+        Self { agents, folder, tree, others, confirms_attributes, next_id, ocf_root: root.to_owned(), ground }
     }
 
     fn settings(&self) -> Settings {
@@ -145,6 +148,11 @@ impl Stand {
         let end = Instant::now() + patience;
         loop {
             while let Some(report) = self.agents.next() {
+                if let Report::Attribute(call) = &report
+                    && self.confirms_attributes.get()
+                {
+                    self.agents.answer(call.id, Ok(()));
+                }
                 if let Some(found) = pick(&report) {
                     return Some(found);
                 }

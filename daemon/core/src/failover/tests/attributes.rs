@@ -35,19 +35,15 @@ fn an_attribute_of_another_node_is_known_to_all_and_stays() {
     assert_eq!(score(&cluster, 2, "n1"), wanted);
 }
 
+/// The controller sends it again, if its agent may still set it.
 #[test]
-fn what_a_view_has_swallowed_is_said_in_the_next_one() {
+fn an_attribute_that_a_view_has_lost_is_not_repeated_unchecked() {
     let mut cluster = Cluster::new(3, &format!("{DUMMY}\n{CLONE}"));
     cluster.run();
     cluster.feed(0, said_of(1, "7"));
     cluster.install(0b111);
     cluster.turn();
-    assert_eq!(score(&cluster, 2, "n1"), (Some("7".to_string()), Some(Score::new(7))));
-    // And not once more: by then it may be another.
-    cluster.feed(1, Input::Attribute { name: "master-db".to_string(), value: Some("8".to_string()) });
-    cluster.turn();
-    cluster.view(0b111);
-    assert_eq!(score(&cluster, 2, "n1"), (Some("8".to_string()), Some(Score::new(8))));
+    assert_eq!(score(&cluster, 2, "n1"), (None, None));
 }
 
 #[test]

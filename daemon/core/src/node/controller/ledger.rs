@@ -1,7 +1,8 @@
 //! The attributes that agents persist, and the cluster's fail counts and fencing history, on their way to the disks of a majority.
 //!
 //! They are proposed like any change of the cluster configuration, and again if another change was faster. The result of an action
-//! waits until its attributes are committed, so that the next action finds them on any node. Without a majority nothing waits.
+//! waits until its attributes are committed, so that the next action finds them on any node. Without a majority no result waits;
+//! `attribute_requests` decides whether the agent gets that far.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
