@@ -10,6 +10,7 @@ use ringbeat_admin::stored;
 use ringbeat_config::Config;
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{Client, ClientError, KernelFeature};
+use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::Desired;
 
 use crate::exit::Exit;
@@ -50,6 +51,8 @@ pub(crate) fn examine(config: &Path, socket: &Path) -> Vec<Finding> {
         Err(error) => (None, vec![failed("config", error)]),
     };
     findings.extend(config.iter().flat_map(|config| doctor::safety_findings(config, desired.as_ref())));
+    findings
+        .extend(desired.as_ref().and_then(|desired| doctor::lease_finding(desired, status(socket).as_ref())));
     findings.extend(desired.iter().flat_map(doctor::placement_findings));
     let shortfalls = desired.iter().flat_map(|it| crate::advice::warnings(&Desired::default(), it));
     findings.extend(shortfalls.map(|it| Finding::new("operations", Health::Warning, it.what, it.hint)));
@@ -67,6 +70,12 @@ pub(crate) fn examine(config: &Path, socket: &Path) -> Vec<Finding> {
 fn desired(socket: &Path) -> Option<Desired> {
     let report = Client::connect(socket).ok()?.state(None).ok()?;
     stored::parse(&report.value.unwrap_or_default()).ok()
+}
+
+/// The status of the resources, once all members have reported.
+fn status(socket: &Path) -> Option<Status> {
+    let report = Client::connect(socket).ok()?.detailed_failover().ok()?;
+    ringbeat_adapters::released_status::read(&report).ok()?
 }
 
 fn ask_cluster(

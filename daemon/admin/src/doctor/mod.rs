@@ -22,7 +22,7 @@ pub use self::node::NodeCheck;
 pub use self::nodes::{STATE_DISK, node_findings};
 pub use self::placement::placement_findings;
 pub use self::readiness::{client_network_finding, readiness_findings};
-pub use self::safety::safety_findings;
+pub use self::safety::{lease_finding, safety_findings};
 
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

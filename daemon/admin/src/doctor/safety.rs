@@ -1,8 +1,8 @@
 //! The checks of the two configurations: whether quorum and fencing prevent split brain.
 
 use ringbeat_config::Config;
-use ringbeat_core::policy::Score;
 use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
+use ringbeat_core::policy::{Score, Status};
 
 use super::{Finding, Health};
 use crate::edits::effective;
@@ -21,15 +21,27 @@ pub fn safety_findings(config: &Config, desired: Option<&Desired>) -> Vec<Findin
     } else {
         of_single_loss(config, desired).unwrap_or_else(|| of_quorum(config))
     };
-    [takeover].into_iter().chain(fencing).chain(desired.and_then(of_leased_agents)).chain(suicide).collect()
+    [takeover].into_iter().chain(fencing).chain(suicide).collect()
 }
 
-/// The gate stops packets, and no writes to a disk.
-fn of_leased_agents(desired: &Desired) -> Option<Finding> {
-    let names: String = desired.leased_agents().collect::<Vec<&str>>().join(", ");
-    if names.is_empty() {
+/// Checks the OCF resources and units under the lease. The gate stops only their own packets, and no writes to a disk.
+pub fn lease_finding(desired: &Desired, status: Option<&Status>) -> Option<Finding> {
+    let leased: Vec<&str> = desired.leased_agents().collect();
+    if leased.is_empty() {
         return None;
     }
+    let mut active = status.into_iter().flat_map(|status| &status.instances).filter(|it| it.role.is_active());
+    if let Some(escaped) = active.find(|it| it.unleased && leased.contains(&it.resource.as_str())) {
+        let (name, node) = (&escaped.resource, &escaped.node);
+        return Some(Finding::new(
+            "fencing",
+            Health::Warning,
+            format!("{name} runs outside the gate on {node}, so it needs fencing there"),
+            format!("let the cluster start it, with `ringbeat resource restart {name}`"),
+        ));
+    }
+
+    let names: String = leased.join(", ");
     let is_unfenced_storage = |resource: &&Resource| {
         let whole = desired.whole(resource);
         let agent: &str =

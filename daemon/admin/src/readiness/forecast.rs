@@ -194,6 +194,12 @@ impl<'a> Forecaster<'a> {
         if let Some(reason) = quorum_reason(after).or(after.fencing_error.as_deref().filter(|_| is_blocked)) {
             return reason.to_owned();
         }
+        let has_escaped = |instance: &Instance| {
+            instance.resource == name && instance.unleased && instance.role == Role::Promoted
+        };
+        if still_runs && after.status.instances.iter().any(has_escaped) {
+            return format!("its primary runs outside the gate; run `ringbeat resource restart {name}`");
+        }
         if still_runs {
             return "no other instance could be promoted".to_owned();
         }
