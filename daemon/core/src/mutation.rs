@@ -397,6 +397,8 @@ pub enum Mutation {
     SilenceStarves,
     /// It stays protected although it does not return.
     SilenceEndless,
+    /// Its shutdown does not wait for the end of the silence.
+    SilentShutdown,
     /// A promotion under the lease begins on a carried lease.
     PromotedUnadmitted,
     /// A member goes on vouching for a primary after another one's promotion.

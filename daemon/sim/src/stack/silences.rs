@@ -56,6 +56,14 @@ fn crash(number: u64) -> Seed {
     seed
 }
 
+/// The silent node is shut down, and stays off.
+fn shut_down(number: u64) -> Seed {
+    let mut seed: Seed = database(number, 3000);
+    seed.story.deeds.push((SplitMix::new(number).within(COMMAND_MS, 4800) * MS, Deed::Leave(0)));
+    (seed.story.leaver, seed.plan.trouble_ns) = (Some(0), 22_000 * MS);
+    seed
+}
+
 /// Any fault may come in any phase.
 fn disturbed(number: u64) -> Seed {
     let (mut seed, mut dice) = (outages::seed(number), SplitMix::new(number ^ 0x7369_6c65));
@@ -146,6 +154,11 @@ fn a_node_that_crashes_in_its_silence_is_fenced() {
 }
 
 #[test]
+fn a_shutdown_in_a_silence_is_clean() {
+    holds(48, shut_down);
+}
+
+#[test]
 fn silences_during_faults_keep_all_promises() {
     holds(150, disturbed);
     assert!((0..150).any(|number| disturbed(number).at(4000, Mutation::None).upper.admin.silences != 0));
@@ -159,4 +172,5 @@ fn faults_and_commands_during_a_silence_keep_all_promises() {
 caught! {
     silence_unprotected: undisturbed by SilenceUnprotected in undisturbed;
     silence_starves: undisturbed by SilenceStarves in undisturbed;
+    silent_shutdown: needless_fencing by SilentShutdown in shut_down;
 }

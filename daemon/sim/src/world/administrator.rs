@@ -68,6 +68,8 @@ pub(crate) struct Administrator {
     pub(crate) rekeyed: u64,
     /// The silences that have begun.
     pub(crate) silences: u32,
+    /// The places of those silences among the plan's faults.
+    pub(crate) silence_faults: BTreeSet<usize>,
     /// The node of the last silence that was asked for, when that was, and its length in ms.
     pub(crate) last_silence: Option<(u8, u64, u32)>,
 }

@@ -82,6 +82,7 @@ impl World {
     /// A benchmark silences a node. Its gates stay open until its lease ends, which is harder on the promises.
     pub(crate) fn fall_silent(&mut self, slot: u8, length_ns: u64) {
         self.upper.admin.silences += 1;
+        self.upper.admin.silence_faults.insert(self.plan.faults.len());
         self.busy_for(length_ns);
         self.befall(length_ns, Fault::Parted(1 << slot));
     }

@@ -276,9 +276,12 @@ impl Supervisor {
         }
         let stays: bool = !self.shutdown.has_begun() && !self.is_handing_over(now_ns);
         self.silence.tick(stays.then_some(self.membership.installed().view), kernel, &mut self.outputs);
+        if !self.silence.has_begun() && std::mem::take(&mut self.shutdown.is_deferred) {
+            self.stop(kernel, now_ns);
+        }
         let conditions = Conditions {
             has_lease: has_lease(kernel, now_ns),
-            is_silenced: self.silence.feeds_watchdog() && self.mutation != Mutation::SilenceStarves,
+            is_silenced: self.silence.has_begun() && self.mutation != Mutation::SilenceStarves,
             is_stopping: self.shutdown.has_begun(),
             is_changing_nodes: self.membership.underway().is_some(),
         };
@@ -617,7 +620,16 @@ impl Supervisor {
         if self.shutdown.exit_at_ns.is_some() {
             return;
         }
-        if self.shutdown.has_begun() || self.is_handing_over(now_ns) {
+        // The peers would not hear that a silent node leaves, and would fence it.
+        let is_first: bool = !self.shutdown.has_begun() && !self.is_handing_over(now_ns);
+        if is_first && self.silence.has_begun() && self.mutation != Mutation::SilentShutdown {
+            self.shutdown.is_deferred = !self.shutdown.is_deferred;
+            if self.shutdown.is_deferred {
+                return tracing::info!("the shutdown waits for the end of the benchmark's silence");
+            }
+            self.outputs.extend([Output::Stopping, Output::Controller(ToController::Leaving)]);
+            self.shutdown.stop_waiting(now_ns);
+        } else if !is_first {
             self.shutdown.stop_waiting(now_ns);
         } else if self.duplicate.is_some() {
             self.leave(kernel, now_ns);

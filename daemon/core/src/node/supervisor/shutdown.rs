@@ -15,6 +15,8 @@ pub(super) struct Shutdown {
     /// Set once a shutdown has begun: the end of the wait for the resources.
     release_by_ns: Option<u64>,
     pub(super) is_released: bool,
+    /// A shutdown was asked for during a benchmark's silence, and begins at its end.
+    pub(super) is_deferred: bool,
     /// Set once the gates are closed: when the daemon exits.
     pub(super) exit_at_ns: Option<u64>,
     /// The end of an announced graceful restart; 0 for none.

@@ -57,8 +57,8 @@ impl Silence {
         out.push_back(Output::Controller(ToController::SilenceEnded { id, has_run }));
     }
 
-    /// Whether the watchdog is fed without a lease. The other members do not count on it meanwhile.
-    pub(super) const fn feeds_watchdog(&self) -> bool {
+    /// Whether the node is silent, or on its way back. The other members do not count on its watchdog meanwhile.
+    pub(super) const fn has_begun(&self) -> bool {
         matches!(self, Self::Begun { .. })
     }
 

@@ -9,7 +9,7 @@ use super::changes::ChangeScope;
 use super::holds::has_holds;
 use crate::exemptions::Exemption;
 use crate::world::World;
-use crate::world::plan::MS;
+use crate::world::plan::{Fault, MS};
 
 /// A healthy cluster in which nothing has happened for so long, beyond its configured delays, has nothing left to do.
 const REST_NS: u64 = 2000 * MS;
@@ -18,6 +18,8 @@ const REST_NS: u64 = 2000 * MS;
 pub(crate) struct Episode {
     /// The nodes that some partition with quorum has lacked; all, if there was none.
     pub(crate) impaired: u64,
+    /// Something has failed, or the quorum was at stake. A benchmark's silence and a clean shutdown are no failures.
+    pub(crate) has_failure: bool,
     /// The nodes that have lost their links to another.
     pub(crate) cut: u64,
     /// The nodes whose daemon has died or stalled, or that an administrator has asked to fence.
@@ -76,6 +78,11 @@ impl World {
         let rest_ns = REST_NS + delay_ms * MS;
         let is_restarting =
             self.facts.operations.iter().any(|it| !it.phase.has_ended() && !it.stops_cluster());
+        let has_fault: bool = self.in_force.iter().any(|fault| {
+            let is_clean_exit: bool =
+                matches!(self.plan.faults[*fault].2, Fault::Leave(slot) if leaving >> slot & 1 == 1);
+            !is_clean_exit && !self.upper.admin.silence_faults.contains(fault)
+        });
         let (facts, is_healthy) = (&mut self.facts, common == all && starved == 0 && self.upper.wishes == 0);
         if is_healthy && !is_restarting && !self.upper.is_doubled && self.now_ns > facts.changed_ns + rest_ns
         {
@@ -91,6 +98,9 @@ impl World {
         // Partitions that all may act fence each other.
         facts.episode.impaired |= if is_duel || !has_quorum { all } else { all & !common };
         facts.episode.dead |= all & !facts.network.running & !leaving;
+        // A shutdown that leaves an unmanaged resource running is not clean.
+        let is_unclean: bool = facts.episode.dead | ungated & !facts.network.running != 0;
+        facts.episode.has_failure |= has_fault || is_duel || !has_quorum || is_unclean;
         facts.episode.has_stall |= self.frozen | self.paused != 0;
         facts.episode.cut |= cut;
         facts.episode.leaving |= leaving;

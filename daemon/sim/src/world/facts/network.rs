@@ -114,6 +114,7 @@ impl World {
         {
             network.hear_anew(slot, peer, self.now_ns);
             self.facts.episode.impaired |= 1 << slot | 1 << peer;
+            self.facts.episode.has_failure = true;
             self.busy_for(0);
             self.disturbed();
         }

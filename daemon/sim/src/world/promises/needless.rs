@@ -45,10 +45,11 @@ fn is_cut(world: &World, slot: u8, has_grace: bool) -> bool {
 
 /// A device is asked to power a node off, or the node fences itself.
 pub(crate) fn fencing(world: &World, target: u8) -> Option<Broken> {
-    let is_needed = world.facts.episode.impaired >> target & 1 == 1 || is_condemned(world, target);
+    let episode = &world.facts.episode;
+    let is_needed = episode.has_failure && episode.impaired >> target & 1 == 1 || is_condemned(world, target);
     (!is_needed
         && !is_starved(world, target)
-        && !is_cut(world, target, true)
+        && !(episode.has_failure && is_cut(world, target, true))
         && !Exemption::Unprobed.excuses(world.facts.episode.unconfigured >> target & 1 == 1))
     .then(|| ("needless_fencing", format!("{target} is healthy, and is fenced")))
 }
