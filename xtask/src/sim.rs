@@ -62,6 +62,8 @@ enum Simulator {
     Holds,
     /// What `mon`, readiness, `doctor` and `why` say of incidents
     Statements,
+    /// A replicated database whose agent behaves as pgsql or PAF does, under the lease or with fencing
+    Databases,
 }
 
 impl Simulator {
@@ -75,6 +77,7 @@ impl Simulator {
             Self::Outages => "outages_keep_their_promises",
             Self::Holds => "holds_keep_their_promises",
             Self::Statements => "statements_are_true",
+            Self::Databases => "databases_keep_their_promises",
             Self::Stack => "the_stack_keeps_its_promises",
         }
     }

@@ -115,6 +115,23 @@ fn fenced_pgsql(number: u64) -> Seed {
     seed(4 * number + 2)
 }
 
+/// The primary's daemon stalls, so its node is left out while it has a lease. One replica loses its stream meanwhile.
+fn stalled_paf(number: u64) -> Seed {
+    let mut seed: Seed =
+        leased_paf(number).edit(0, |desired| desired.resources[0].meta.takeover_delay_ms = Some(0));
+    let isolation = Deed::IsolateServer(1 + (number % 2) as u8, 1500);
+    (seed.plan.interval_ns, seed.story.witness, seed.story.agents_ms) = (100 * MS, None, 1);
+    seed.plan.faults = vec![(FIRST_MS * MS, 4000 * MS, Fault::Pause(0))];
+    seed.story.deeds = vec![((FIRST_MS + seed.dice.within(0, 2500)) * MS, isolation)];
+    seed.plan.trouble_ns = (FIRST_MS + 5000) * MS;
+    seed
+}
+
+#[test]
+fn no_election_begins_while_the_former_primary_commits() {
+    holds(100, stalled_paf);
+}
+
 #[test]
 fn databases_keep_their_promises() {
     holds(HISTORIES, seed);
@@ -124,11 +141,16 @@ fn databases_keep_their_promises() {
 #[test]
 fn both_agents_commit_and_fail_over() {
     for number in 0..4 {
-        let mut seed: Seed = seed(number);
-        (seed.plan.faults, seed.story.deeds) = (Vec::new(), Vec::new());
-        seed.story.agents.hangs = 0;
-        seed.plan.trouble_ns = 20_000 * MS;
-        let world = seed.with([(FIRST_MS, 20_000, Fault::Crash(0))]).at(FIRST_MS + 8000, Mutation::None);
+        let quiet = || {
+            let mut seed: Seed = seed(number);
+            (seed.plan.faults, seed.story.deeds) = (Vec::new(), Vec::new());
+            (seed.story.agents.hangs, seed.plan.trouble_ns) = (0, 20_000 * MS);
+            seed
+        };
+        let servers = quiet().at(FIRST_MS, Mutation::None).upper.database.unwrap().servers;
+        let primary = servers.iter().position(|server| server.timeline.is_some()).unwrap() as u8;
+        let world =
+            quiet().with([(FIRST_MS, 20_000, Fault::Crash(primary))]).at(FIRST_MS + 8000, Mutation::None);
         let database = world.upper.database.as_ref().unwrap();
         assert_eq!((database.timeline, &world.wrong[..]), (2, &[][..]), "{}", world.trace.join("\n"));
         assert!(database.acknowledged[&1] > 100, "seed {number}");
@@ -140,7 +162,7 @@ caught! {
     cut_off_agent_heard: acknowledged by CutOffAgentHeard in leased_pgsql;
     doubted_agent_heard: acknowledged by DoubtedAgentHeard in leased_pgsql;
     absent_score_kept: acknowledged by AbsentScoreKept in leased_pgsql;
-    early_election: acknowledged by EarlyElection in leased_paf;
+    early_election: acknowledged by EarlyElection in stalled_paf;
     permanent_score_kept: needless_stop by PermanentScoreKept in leased_paf;
     lost_primary_shown: service by LostPrimaryShown in leased_pgsql;
     last_instance_assumed: last_instance by LastInstanceAssumed in leased_pgsql;

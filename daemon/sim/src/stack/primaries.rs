@@ -57,11 +57,12 @@ fn replaced(number: u64) -> Seed {
     quiet(number, 0).with([(1500 + number % 23, 700, Fault::Parted(0b001))])
 }
 
-/// The primary is left out while it has a lease, because only its daemon hangs. Agents take no time.
+/// The primary is left out while it has a lease, because only its daemon hangs. Agents take no time, and no notification
+/// waits for the end of that lease.
 fn still_leased(number: u64) -> Seed {
     let mut seed: Seed = quiet(number, 0).with([(1500 + number % 23, 1800, Fault::Pause(0))]);
     (seed.plan.interval_ns, seed.story.agents_ms) = (20 * MS, 1);
-    seed
+    seed.edit(0, |desired| desired.clones[0].notify = false)
 }
 
 /// Its successor is lost by then. In every other history it was demoted meanwhile.

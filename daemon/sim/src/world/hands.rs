@@ -78,7 +78,7 @@ impl World {
         promises::operations::note_action(self, slot, act);
         self.note_instance(slot, act);
         if act.task == Task::Start {
-            self.upper.last_starts.insert(act.key.resource.clone(), slot);
+            promises::latest_primary::note_start(self, slot, &act.key.resource);
         }
         self.upper.number += 1;
         self.upper.plans.begun(act, self.upper.number);

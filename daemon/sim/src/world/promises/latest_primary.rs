@@ -4,12 +4,24 @@
 
 use ringbeat_core::failover::{Act, Key};
 use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::desired::Role;
+use ringbeat_core::policy::desired::{Kind, Role};
 use ringbeat_core::policy::plan::Task;
 
 use super::timely::servers;
 use crate::invariants::Broken;
 use crate::world::World;
+
+/// A resource is started. Once two primaries have met, a start follows from the choice between them, and cannot justify it.
+pub(crate) fn note_start(world: &mut World, slot: u8, name: &str) {
+    let members: u64 = world.nodes[usize::from(slot)].daemon.failover.controller().view().members;
+    let has_primary = |node: &u8| {
+        let mut processes = world.upper.machines[usize::from(*node)].agents.running.values();
+        processes.any(|process| process.role == Role::Promoted)
+    };
+    if bits(members).filter(has_primary).count() < 2 {
+        world.upper.last_starts.insert(name.to_owned(), slot);
+    }
+}
 
 /// An action begins.
 pub(crate) fn broken(world: &World, slot: u8, act: &Act) -> Option<Broken> {
@@ -37,9 +49,11 @@ pub(crate) fn broken(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let mut followers = with_primary.filter_map(|colocation| {
         desired.resources.iter().find(|resource| Some(&resource.name) == colocation.resource.as_ref())
     });
+    // An agent's address that runs twice is stopped on both nodes first. A gated one may be silent, and then has no clients.
     let address = followers.find(|follower| {
-        world.upper.last_starts.get(&follower.name) == Some(&slot)
-            && servers(world, follower) >> slot & 1 == 1
+        let is_silent: bool =
+            follower.kind == Some(Kind::Address) && servers(world, follower) >> slot & 1 == 0;
+        world.upper.last_starts.get(&follower.name) == Some(&slot) && !is_silent
     })?;
     Some(("latest_primary", format!("{slot} has {}, and is demoted in favour of {rival}", address.name)))
 }
