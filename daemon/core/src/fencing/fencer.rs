@@ -175,6 +175,14 @@ impl Fencer {
     pub fn enter(&mut self, view: View, now_ns: u64) -> Vec<(u8, Option<View>)> {
         self.spared.retain(|_, at_ns| now_ns < at_ns.saturating_add(SPARE_NS));
         let delayed: Vec<u8> = self.machine.delayed().filter(|slot| view.has(*slot)).collect();
+        // A device may have rebooted the node although it failed. A retry would hit the next boot, which reports its own resources.
+        for slot in
+            self.pending().filter(|slot| view.has(*slot) && !delayed.contains(slot)).collect::<Vec<u8>>()
+        {
+            if self.begun.get(&slot).is_some_and(|began| !began.has(slot)) && !self.by_hand.contains(&slot) {
+                self.machine.handle(Input::Returned { target: slot }, now_ns);
+            }
+        }
         let judge = |slot| {
             let was_lost = self.begun.insert(slot, view).is_some_and(|began| !began.has(slot));
             if !was_lost || self.by_hand.contains(&slot) || self.spared.contains_key(&slot) {
@@ -277,6 +285,18 @@ mod tests {
         by_hand.fence(1, view(1), false, 0);
         for mut fencer in [member, by_hand] {
             assert_eq!(fencer.enter(view(4), 0), [(1, Some(view(4)))]);
+        }
+    }
+
+    #[test]
+    fn a_failed_attempt_is_not_repeated_on_a_node_that_has_rejoined() {
+        for (next, is_repeated) in [(view(2), false), (view(3), true)] {
+            let mut fencer = fencer();
+            fencer.fence(1, view(1), false, 0);
+            assert!(fencer.poll(DELAY_NS).is_some());
+            fencer.enter(next, DELAY_NS);
+            fencer.answered(0, Answer::Failed, DELAY_NS);
+            assert_eq!(matches!(fencer.poll(2 * DELAY_NS), Some(Step::Order { .. })), is_repeated);
         }
     }
 

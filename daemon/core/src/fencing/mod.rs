@@ -88,6 +88,11 @@ pub enum Input {
         /// The node's slot.
         target: u8,
     },
+    /// The lost node is a member again. A device that is at work finishes, and no failure leads to another attempt.
+    Returned {
+        /// The node's slot.
+        target: u8,
+    },
     /// A fencing that is still [delayed](Fencing::delayed) is not wanted any more; nothing more is said of it.
     Spared {
         /// The node's slot.
@@ -177,6 +182,8 @@ struct Pending {
     at: At,
     /// A device has been asked.
     is_begun: bool,
+    /// The node has rejoined since, and may serve again.
+    has_returned: bool,
 }
 
 /// The state machine. See the module, and the crate for the driver's contract.
@@ -217,6 +224,14 @@ impl Fencing {
                 }
             }
             Input::Spared { target } => self.pending.retain(|of, pending| *of != target || pending.is_begun),
+            Input::Returned { target } => {
+                let Some(pending) = self.pending.get_mut(&target) else { return };
+                pending.has_returned = true;
+                // The wait before the next device of a level is no retry.
+                if matches!(pending.at, At::Until(_)) && (pending.attempt > 1 || pending.device == 0) {
+                    self.end(target, End::Failed, now_ns);
+                }
+            }
             Input::Timeout => {
                 let is_due = |pending: &Pending| matches!(pending.at, At::Until(at_ns) if at_ns <= now_ns);
                 let due =
@@ -268,13 +283,22 @@ impl Fencing {
 
     fn want(&mut self, target: u8, fate: Fate, is_preferred: bool, now_ns: u64) {
         if let Some(pending) = self.pending.get_mut(&target) {
-            pending.fate = pending.fate.max(fate);
+            (pending.fate, pending.has_returned) = (pending.fate.max(fate), false);
             return;
         }
         let at = At::Until(now_ns);
         self.pending.insert(
             target,
-            Pending { fate, wanted_ns: now_ns, level: 0, device: 0, attempt: 0, at, is_begun: false },
+            Pending {
+                fate,
+                wanted_ns: now_ns,
+                level: 0,
+                device: 0,
+                attempt: 0,
+                at,
+                is_begun: false,
+                has_returned: false,
+            },
         );
         let delay_ns = if is_preferred { self.priority_delay_ns } else { 0 };
         self.begin(target, delay_ns, now_ns);
@@ -331,6 +355,7 @@ impl Fencing {
                     self.end(target, End::Fenced { level: number }, now_ns);
                 }
             }
+            _ if pending.has_returned => self.end(target, End::Failed, now_ns),
             _ if pending.attempt < device.attempts => {
                 pending.attempt += 1;
                 pending.at = At::Until(now_ns.saturating_add(ATTEMPT_PAUSE_NS));
