@@ -78,7 +78,7 @@ impl Drawing<'_, '_> {
         if is_promotion_untold {
             last = self.notify_starting_instances(singles, last);
         }
-        self.delay_monitors(singles, &last, has_fencing);
+        self.delay_monitors(singles, &last, has_fencing || self.has_failed_promotion(singles));
     }
 
     /// An instance that starts is not shown a promotion that is still to be notified, so it must get that notification too.
@@ -92,10 +92,13 @@ impl Drawing<'_, '_> {
     }
 
     /// Monitors begin after the last round, as in Pacemaker. pgsql's demotion stops the server, and a monitor that found it so would
-    /// put its recovery before the promotion. A fencing may never succeed, so it delays no monitor of an instance that stays as it is.
-    fn delay_monitors(&mut self, singles: &[UnitId], last: &[StepId], has_fencing: bool) {
+    /// put its recovery before the promotion. A plan that may never finish delays no monitor of an instance that stays as it is.
+    fn delay_monitors(&mut self, singles: &[UnitId], last: &[StepId], may_never_finish: bool) {
         for deeds in singles.iter().map(|single| &self.deeds[*single]) {
-            if has_fencing && deeds.starts.is_empty() && deeds.demotes.is_empty() && deeds.promotes.is_empty()
+            if may_never_finish
+                && deeds.starts.is_empty()
+                && deeds.demotes.is_empty()
+                && deeds.promotes.is_empty()
             {
                 continue;
             }
@@ -103,6 +106,13 @@ impl Drawing<'_, '_> {
                 last.iter().for_each(|step| self.graph.firm(*step, *monitor));
             }
         }
+    }
+
+    /// PAF's promotions keep failing while an instance is dead and counts as running.
+    fn has_failed_promotion(&self, singles: &[UnitId]) -> bool {
+        let resources = singles.iter().filter_map(|single| self.board.units[*single].resource);
+        let mut records = resources.flat_map(|resource| &self.board.records[resource]);
+        records.any(|record| record.instance.failed.is_some_and(|failed| failed.action == Action::Promote))
     }
 
     /// Notifies the remaining instances of the demotion that a fencing implies. This is no round of its own, because a node must be able
