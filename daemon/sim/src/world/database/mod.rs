@@ -241,9 +241,7 @@ impl World {
 
     /// Whether the agent, by its own rules, promotes the instance of none of these nodes.
     pub(crate) fn lacks_database_candidate(&self, nodes: u64) -> bool {
-        let Some(database) = self.upper.database.as_ref().filter(|database| !database.is_repaired) else {
-            return false;
-        };
+        let Some(database) = &self.upper.database else { return false };
         !bits(nodes).any(|slot| {
             let server: &Server = &database.servers[usize::from(slot)];
             let Some(desired) = self.nodes[usize::from(slot)].daemon.failover.controller().desired() else {
