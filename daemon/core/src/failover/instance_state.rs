@@ -12,6 +12,7 @@ use super::primary::keeps_gate_shut;
 use super::queries::Member;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Fence, NoQuorumPolicy, Properties, Role};
+use crate::policy::plan::Task;
 use crate::policy::signal::{NodeSignal, SignalKind};
 use crate::policy::status::{Instance, NodeState, NodeStatus, Status};
 
@@ -49,6 +50,10 @@ impl Member<'_> {
         if self.executor.has_given_up(&act.key) {
             return InstanceState::InDoubt;
         }
+        // With `availability_first`, a node serves alone and can store nothing.
+        if self.context.authority.is_presumed && self.context.view.members.count_ones() == 1 {
+            return InstanceState::Unchecked;
+        }
         if !self.is_settled() {
             return InstanceState::Undecided;
         }
@@ -63,14 +68,19 @@ impl Member<'_> {
         let is_outdated: bool = if record.reaches(Role::Promoted) {
             catalogue.lone(&act.key.resource) == Some(Role::Promoted) && self.has_later_primary(&act.key)
         } else {
-            // Its agent has read the status before the node missed a view.
-            act.view < self.executor.rejoined_in()
+            // Its agent has read the status before the node missed a view. A start rests on no earlier state of the instance.
+            act.task != Task::Start && act.view < self.executor.rejoined_in()
         };
         if is_outdated || record.is_active() && keeps_gate_shut(self, &act.key, record) {
             InstanceState::InDoubt
         } else {
             InstanceState::Current
         }
+    }
+
+    /// Whether at most one instance of a resource may be promoted.
+    pub fn has_one_primary(self, resource: &str) -> bool {
+        self.source.known().is_some_and(|catalogue| catalogue.lone(resource) == Some(Role::Promoted))
     }
 
     /// Whether the view stands, and all its members have reported.

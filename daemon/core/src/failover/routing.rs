@@ -74,7 +74,7 @@ impl Failover {
 
             // For the executor.
             Input::Attribute { name, value } | Input::AttributeOf { name, value, .. } => {
-                ExecutorInput::Attribute { name, value }
+                ExecutorInput::Attribute { name, value, is_remote: false }
             }
             Input::Outcome { id, ended, reason } => ExecutorInput::Outcome { id, ended, reason },
             Input::HardFailure { id, ended, reason, error } => {
@@ -143,7 +143,7 @@ impl Failover {
             }
             StatusEvent::MigrationAwaited(key) => self.feed_executor(ExecutorInput::MigrationAwaited(key)),
             StatusEvent::AttributeSet { name, value } => {
-                self.feed_executor(ExecutorInput::Attribute { name, value })
+                self.feed_executor(ExecutorInput::Attribute { name, value, is_remote: true })
             }
             StatusEvent::StandbyPlanned(plan) => self.feed_executor(ExecutorInput::Prepare(plan)),
             StatusEvent::StandbyEnded => self.feed_executor(ExecutorInput::Withdraw),

@@ -46,6 +46,8 @@ pub enum NodeSignal {
     Primary { resource: String, slot: u8 },
     /// The node's instance was promoted in the view with this epoch, and has not been demoted since.
     Promoted { resource: String, epoch: u64 },
+    /// The instance's promotion score is the one that its own start or demotion has set.
+    StartScore { resource: String },
 }
 
 /// How far a node is in a benchmark's silence.
@@ -100,6 +102,7 @@ pub enum SignalKind {
     Silence,
     Primary,
     Promoted,
+    StartScore,
 }
 
 /// Which later daemon of the node starts with a signal. A reboot ends all signals.
@@ -127,7 +130,7 @@ pub enum SignalChange {
 }
 
 impl SignalKind {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Gateways,
         Self::Claimed,
         Self::Claiming,
@@ -141,6 +144,7 @@ impl SignalKind {
         Self::Silence,
         Self::Primary,
         Self::Promoted,
+        Self::StartScore,
     ];
 
     /// The kind for which the name of an attribute is reserved.
@@ -168,7 +172,9 @@ impl SignalKind {
             | Self::ClusterStopped
             | Self::RestartingPeers
             | Self::Silence => SignalLifetime::GracefulRestart,
-            Self::LateMaster | Self::Operation | Self::Promoted => SignalLifetime::Resources,
+            Self::LateMaster | Self::Operation | Self::Promoted | Self::StartScore => {
+                SignalLifetime::Resources
+            }
             Self::Primary => SignalLifetime::Daemon,
         }
     }
@@ -198,6 +204,7 @@ impl SignalKind {
             Self::Silence => "#silence",
             Self::Primary => "#primary-",
             Self::Promoted => "#promoted-",
+            Self::StartScore => "#start-score-",
         }
     }
 }
@@ -238,6 +245,7 @@ impl NodeSignal {
             Self::Primary { resource, slot } => {
                 return (SignalKind::Primary.about(resource), slot.to_string());
             }
+            Self::StartScore { resource } => (SignalKind::StartScore.about(resource), "1"),
             Self::Promoted { resource, epoch } => {
                 return (SignalKind::Promoted.about(resource), epoch.to_string());
             }
@@ -275,6 +283,7 @@ impl NodeSignal {
             }
             (SignalKind::Primary, _) => Self::Primary { resource: subject, slot: value.parse().ok()? },
             (SignalKind::Promoted, _) => Self::Promoted { resource: subject, epoch: value.parse().ok()? },
+            (SignalKind::StartScore, _) => Self::StartScore { resource: subject },
             (SignalKind::Operation, _) => {
                 let (id, rest) = subject.split_once('-')?;
                 let (number, unstopped) = rest.split_once('-')?;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy};
 
-use super::Seed;
 use super::scenes::{caught, holds};
+use super::{Seed, Tally, history};
 use crate::splitmix::SplitMix;
 use crate::world::database::DatabaseAgent;
 use crate::world::plan::{Fault, MS, Plan};
@@ -137,6 +137,15 @@ fn databases_keep_their_promises() {
     holds(HISTORIES, seed);
 }
 
+/// A former primary returns with its permanent score; a replica dies before its first monitor; a fencing is repeated on a
+/// node that has rejoined.
+#[test]
+fn rare_histories_keep_their_promises() {
+    for number in [102_023, 102_241, 102_850] {
+        assert_eq!(history(&seed(number), Mutation::None, &mut Tally::default()).0, [], "seed {number}");
+    }
+}
+
 /// The judges must not pass because nothing was written, or nothing was promoted.
 #[test]
 fn both_agents_commit_and_fail_over() {
@@ -154,6 +163,25 @@ fn both_agents_commit_and_fail_over() {
         let database = world.upper.database.as_ref().unwrap();
         assert_eq!((database.timeline, &world.wrong[..]), (2, &[][..]), "{}", world.trace.join("\n"));
         assert!(database.acknowledged[&1] > 100, "seed {number}");
+    }
+}
+
+/// The remaining node can store nothing, so its agent must not wait for that.
+#[test]
+fn one_of_two_nodes_serves_alone_with_availability_first() {
+    for lost in 0..2 {
+        let mut seed: Seed = fenced_pgsql(0).edit(0, |desired| {
+            (desired.cluster.stonith_enabled, desired.fence_devices) = (false, Vec::new());
+            desired.cluster.availability_first = Some(true);
+        });
+        (seed.plan.nodes, seed.plan.votes, seed.plan.two_node) = (2, vec![1; 2], true);
+        (seed.story.witness, seed.story.deeds, seed.story.agents.hangs) = (None, Vec::new(), 0);
+        (seed.plan.faults, seed.plan.trouble_ns) = (Vec::new(), 30_000 * MS);
+        let world = seed.with([(FIRST_MS, 30_000, Fault::Crash(lost))]).at(FIRST_MS + 20_000, Mutation::None);
+        let database = world.upper.database.as_ref().unwrap();
+        let survivor = &database.servers[usize::from(1 - lost)];
+        let timeline = survivor.timeline.unwrap_or_else(|| panic!("{}", world.trace.join("\n")));
+        assert!(database.acknowledged[&timeline] > 2000, "{}", world.trace.join("\n"));
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) enum ExecutorInput<'a> {
     Attribute {
         name: String,
         value: Option<String>,
+        /// Another member has sent it.
+        is_remote: bool,
     },
     Signal(SignalChange),
     Ban {

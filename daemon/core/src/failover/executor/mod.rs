@@ -104,7 +104,9 @@ impl Executor {
             ExecutorInput::Changed { key, ended, reason } => {
                 self.observe(&key, ended, short(reason), known, now)
             }
-            ExecutorInput::Attribute { name, value } => self.set_attribute(&name, value),
+            ExecutorInput::Attribute { name, value, is_remote } => {
+                self.set_attribute(&name, value, is_remote)
+            }
             ExecutorInput::Signal(change) => {
                 let (name, value) = change.encode();
                 self.store_attribute(&name, value);

@@ -117,12 +117,12 @@ impl Executor {
     }
 
     /// Takes an attribute from an agent or a client, on this node or another.
-    pub(super) fn set_attribute(&mut self, name: &str, value: Option<String>) {
+    pub(super) fn set_attribute(&mut self, name: &str, value: Option<String>, is_remote: bool) {
         let is_reserved: bool = SignalKind::of(name).is_some();
         let has_room: bool = value.as_ref().is_none_or(|value| self.own.has_room(name, value));
         if !is_reserved {
             if let Some(key) = self.own.scored_by(name) {
-                self.outdated_scores.remove(&key);
+                self.note_score(&key, value.is_some() && !is_remote);
             }
             // The agent's tool returns when this message is delivered.
             self.change_attribute(name, value, true);

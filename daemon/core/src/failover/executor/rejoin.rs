@@ -2,12 +2,15 @@
 //!
 //! The primary may have gone on without it, and an agent cannot lower the transient score of an absent node. So the score ends
 //! with the absence, as it would with a fencing, and a probe lets the agent set it again.
+//!
+//! A score that the instance's own start has set stays. The start after a fencing would set it again, and no probe does.
 
 use super::Executor;
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Ended, Key};
 use crate::mutation::Mutation;
-use crate::policy::desired::Role;
+use crate::policy::desired::{Action, Role};
+use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 impl Executor {
     /// The gate is shut at the beginning of this view. The node's report follows, so no update is sent.
@@ -19,18 +22,38 @@ impl Executor {
         let replicas = self.own.records.iter().filter(|(_, record)| !record.reaches(Role::Promoted));
         let replicas: Vec<(Key, Role)> = replicas.map(|(key, record)| (key.clone(), record.role)).collect();
         for (key, role) in replicas {
+            let is_kept: bool = self.has_start_score(&key);
             if role == Role::Started {
                 // The previous daemon has left it, and it may be the primary.
-                if self.own.has_favourable_score(&key) {
+                if !is_kept && self.own.has_favourable_score(&key) {
                     self.outdated_scores.insert(key);
                 }
                 continue;
             }
-            let had_score: bool = self.own.drop_score(&key);
+            let had_score: bool = !is_kept && self.own.drop_score(&key);
             if role == Role::Unpromoted {
                 self.own.renew_checks(&key, had_score, &mut self.outputs);
             }
         }
+    }
+
+    /// An instance's score is about to be set or deleted. `is_set_locally`: an agent on this node sets it.
+    pub(super) fn note_score(&mut self, key: &Key, is_set_locally: bool) {
+        self.outdated_scores.remove(key);
+        let action: Option<Action> = self.own.records.get(key).and_then(|record| record.in_flight);
+        let change: SignalChange = if is_set_locally && matches!(action, Some(Action::Start | Action::Demote))
+        {
+            SignalChange::Publish(NodeSignal::StartScore { resource: key.resource.clone() })
+        } else {
+            SignalChange::Retract(SignalKind::StartScore.about(&key.resource))
+        };
+        // Only this node needs it, so it waits for the next message.
+        let (name, value) = change.encode();
+        self.own.attribute(&name, value);
+    }
+
+    fn has_start_score(&self, key: &Key) -> bool {
+        self.own.traits.attributes.contains_key(SignalKind::StartScore.about(&key.resource).attribute())
     }
 
     /// A probe or a monitor is about to give an instance its role. A replica keeps only a score that was set since the absence.

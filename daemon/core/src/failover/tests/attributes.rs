@@ -47,6 +47,29 @@ fn an_attribute_that_a_view_has_lost_is_not_repeated_unchecked() {
 }
 
 #[test]
+fn a_missed_view_leaves_only_a_score_that_the_start_has_set() {
+    let own =
+        |value: &str| Input::Attribute { name: "master-db".to_string(), value: Some(value.to_string()) };
+    for (later, is_kept) in [(None, true), (Some((1, own("5"))), false), (Some((0, said_of(1, "5"))), false)]
+    {
+        let mut cluster = Cluster::new(3, &format!("{DUMMY}\n{CLONE}"));
+        while cluster.acts.iter().any(|(_, act)| act.task == Task::Probe) {
+            cluster.answer(Task::Probe, Ended::Stopped);
+        }
+        cluster.feed(0, own("10"));
+        cluster.feed(1, own("5"));
+        cluster.run();
+        if let Some((slot, input)) = later {
+            cluster.feed(slot, input);
+            cluster.turn();
+        }
+        cluster.feed(1, Input::Silent { is_silent: true });
+        cluster.view(0b111);
+        assert_eq!(score(&cluster, 2, "n1").0.is_some(), is_kept);
+    }
+}
+
+#[test]
 fn an_agent_can_ban_its_resource_from_its_node_until_somebody_cleans_up() {
     let mut cluster = Cluster::new(3, &format!("{DUMMY}\n{CLONE}"));
     cluster.run();

@@ -10,7 +10,7 @@ use super::attributes::AttributeScope;
 use super::{Controller, Output};
 use crate::failover::{Act, Ended, InstanceState};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Fence, Role};
+use crate::policy::desired::Role;
 use crate::policy::plan::Task;
 
 /// The longest wait for a change that need not be confirmed, in ns. Clients of the control socket wait no longer either.
@@ -174,9 +174,10 @@ impl Controller {
         }
     }
 
-    /// An action begins. If it is a promotion under the lease, the permanent scores of absent nodes date from the former primary.
+    /// An action begins. If it promotes the only primary, the permanent scores of absent nodes date from the former primary.
     pub(super) fn retract_absent_scores(&mut self, act: &Act) {
-        let is_due: bool = (act.task, act.fence) == (Task::Promote, Fence::Lease)
+        let is_due: bool = act.task == Task::Promote
+            && self.machine.member().has_one_primary(&act.key.resource)
             && self.mutation != Mutation::PermanentScoreKept;
         let Some(desired) = self.desired.clone().filter(|_| is_due) else { return };
         let name: String = format!("master-{}", act.key.resource);
