@@ -14,6 +14,7 @@ use crate::agent::secrets::Secrets;
 use crate::agent::systemd::UnitDeaths;
 use crate::agent::{self, Call, Refusal};
 use crate::cgroup::Cgroup;
+use crate::crashed::CrashRecord;
 use crate::home::{Home, MONITOR_END};
 use crate::leased_agent::LeasedAgent;
 use crate::leased_unit::LeasedUnit;
@@ -60,6 +61,7 @@ pub(crate) struct Desk {
 pub(crate) struct Lane {
     pub(crate) resource: String,
     home: Rc<Home>,
+    crash: CrashRecord,
     /// Whoever holds it works on the resource.
     pub(crate) turn: Mutex<()>,
     /// The recurring monitor that holds it runs early after an exit. Two would report one failure twice.
@@ -238,6 +240,7 @@ impl Desk {
             Rc::new(Lane {
                 resource: resource.to_owned(),
                 home: Rc::new(Home::new(resource, is_device, self.settings.cgroups.as_ref())),
+                crash: CrashRecord::new(resource, &self.settings),
                 turn: Mutex::new(()),
                 exit_watcher: Mutex::new(()),
                 ordered: watch::Sender::new(0),
@@ -294,7 +297,10 @@ impl Desk {
                     let reason = "the gates on this node's interfaces were not attached in time".to_owned();
                     return Outcome { code: Code::TimedOut, reason, ..self.cancelled(order) };
                 }
-                let mut outcome = self.call(lane, order, recalled).await;
+                let mut recalled = std::pin::pin!(recalled);
+                let call = async |order: &Order| self.call(lane, order, &mut recalled).await;
+                let status = || std::fs::read_to_string(self.known.borrow().variable().1).unwrap_or_default();
+                let mut outcome = lane.crash.carry_out(&lane.home, order, status, call).await;
                 if matches!(order.agent, Agent::Ocf { .. }) {
                     lane.leased_agent.after_action(&lane.home, order, &mut outcome, &self.teller).await;
                 }

@@ -12,14 +12,15 @@
 //! Monitors that repeat have places of their own, so that none of them keeps a stop from running; they pause while
 //! something else is done with their resource, and end with a stop.
 //!
-//! Deliberately not here: views, rings, placement, what follows from a failure. Also no state on disk: what runs is found by its
-//! cgroup, and asked.
+//! Deliberately not here: views, rings, placement, what follows from a failure. What runs is found by its cgroup, and asked; the
+//! disk only tells what ran before a boot.
 #![deny(unsafe_code)]
 
 mod agent;
 mod cgroup;
 mod check;
 mod checksum;
+mod crashed;
 mod dispatch;
 mod exit_watch;
 mod foreign;
@@ -102,6 +103,8 @@ pub struct Settings {
     pub ocf_root: PathBuf,
     /// `HA_RSCTMP`: where agents remember what they have started. It must be empty after a boot; it is made.
     pub agents_state: PathBuf,
+    /// Has a file for each promotable resource that may be running. It must outlast a boot; it is made.
+    pub agents_active: PathBuf,
     /// `HA_SBIN_DIR`: `crm_attribute` and the like, which agents call, are written there; it is made.
     pub agents_tools: PathBuf,
     /// Whether a parameter of this name is a secret. Its value is hidden in what agents write.

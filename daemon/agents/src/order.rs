@@ -44,6 +44,11 @@ pub struct Order {
 }
 
 impl Order {
+    /// Whether its resource is in a promotable clone.
+    pub(crate) fn is_promotable(&self) -> bool {
+        self.meta.get("promotable").is_some_and(|value| value == "true")
+    }
+
     /// An order without parameters, with [`TIMEOUT`].
     pub fn new(id: u64, resource: &str, action: Action, agent: Agent) -> Self {
         Self {

@@ -62,6 +62,7 @@ impl ActionRunner {
             passwords_in: ringbeat_admin::redact::passwords_in,
             ocf_root: OCF_ROOT.into(),
             agents_state: super::agent_state::directory(config.cluster().control()),
+            agents_active: config.cluster().state().join("active"),
             agents_tools: config.cluster().state().join("tools"),
         };
         Ok(Self {

@@ -198,6 +198,7 @@ fn settings(tree: &Tree, folder: &Path, ocf_root: &str) -> Settings {
         },
         ocf_root: PathBuf::from(ocf_root),
         agents_state: folder.join("state"),
+        agents_active: folder.join("active"),
         agents_tools: folder.join("tools"),
     }
 }
