@@ -41,6 +41,7 @@ mod repeat;
 mod run;
 mod script;
 mod service;
+mod shipped;
 pub mod sock_diag;
 mod sys;
 mod teller;
@@ -77,6 +78,7 @@ pub use self::run::OUTPUT_MAX;
 pub use self::script::Script;
 pub use self::service::account::{check_access, check_account};
 pub use self::service::{Backoff, Care, Limit, Service};
+pub use self::shipped::ShippedAgent;
 pub use crate::sys::spawn::remember_limits;
 
 use self::dispatch::{Message, dispatch};

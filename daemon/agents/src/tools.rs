@@ -29,7 +29,7 @@ pub(crate) fn install(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let differs =
         |(name, text): &(&str, &str)| !fs::read_to_string(folder.join(name)).is_ok_and(|it| it == *text);
-    let changed: Vec<_> = TOOLS.into_iter().filter(differs).collect();
+    let changed: Vec<_> = TOOLS.into_iter().chain(crate::shipped::FILES).filter(differs).collect();
     // All under other names first: an agent may be calling an old one, and they share `common`.
     let new = |name: &str| folder.join(format!("{name}.new"));
     let written = changed.iter().try_for_each(|(name, text)| {

@@ -1,6 +1,7 @@
 //! The checks of `ringbeat doctor`. Each finding that is not good says how to fix it.
 
 mod cluster;
+mod databases;
 mod datapath;
 mod devices;
 mod host;

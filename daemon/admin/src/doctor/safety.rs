@@ -21,7 +21,8 @@ pub fn safety_findings(config: &Config, desired: Option<&Desired>) -> Vec<Findin
     } else {
         of_single_loss(config, desired).unwrap_or_else(|| of_quorum(config))
     };
-    [takeover].into_iter().chain(fencing).chain(suicide).collect()
+    let databases = desired.into_iter().flat_map(super::databases::of_lossy_agents);
+    [takeover].into_iter().chain(fencing).chain(suicide).chain(databases).collect()
 }
 
 /// Checks the OCF resources and units under the lease. The gate stops only their own packets, and no writes to a disk.

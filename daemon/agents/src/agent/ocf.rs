@@ -14,6 +14,7 @@ use super::{Call, Refusal};
 use crate::login_session;
 use crate::order::{Action, Code, Order, Role};
 use crate::run::{Command, PATH};
+use crate::shipped;
 use crate::tools::Known;
 
 /// The feature set of the Pacemaker that agents may take us for: from 3.10.0 on they set a promotion score by
@@ -42,7 +43,7 @@ pub(crate) fn call(order: &Order, provider: &str, kind: &str, places: Places<'_>
         }
     }
     let root = places.root.display();
-    let path = format!("{root}/resource.d/{provider}/{kind}");
+    let path = shipped::executable(order, provider, kind, places.root, places.tools).display().to_string();
     let slate = Slate::new().map_err(|error| (Code::Generic, error.to_string()))?;
 
     let mut environment = vec![

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use ringbeat_agents::metadata::Metadata;
-use ringbeat_agents::{describe_fence_agent, describe_ocf_agent};
+use ringbeat_agents::{ShippedAgent, describe_fence_agent, describe_ocf_agent};
 use ringbeat_control::text::{printable, printable_lines};
 use serde::Serialize;
 
@@ -38,7 +38,8 @@ pub(crate) enum AgentVerb {
 #[derive(Debug, Serialize)]
 struct Agent {
     name: String,
-    path: PathBuf,
+    /// None for an agent that is part of Ringbeat.
+    path: Option<PathBuf>,
 }
 
 #[derive(Debug, Serialize)]
@@ -94,8 +95,11 @@ fn installed() -> Vec<Agent> {
     found.retain(|(_, path)| {
         path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
     });
-    found.sort();
-    found.into_iter().map(|(name, path)| Agent { name, path }).collect()
+    let files = found.into_iter().map(|(name, path)| Agent { name, path: Some(path) });
+    let shipped = ShippedAgent::ALL.map(|agent| Agent { name: agent.name(), path: None });
+    let mut agents: Vec<Agent> = files.chain(shipped).collect();
+    agents.sort_by(|one, other| one.name.cmp(&other.name));
+    agents
 }
 
 fn list(output: Output, filter: &str) -> Result<(), Failure> {
@@ -111,6 +115,10 @@ fn find(name: &str) -> Result<Agent, Failure> {
     let suffix = format!(":{}", name.strip_prefix("stonith:").unwrap_or(name)).to_lowercase();
     let mut agents = installed();
     agents.retain(|agent| format!(":{}", agent.name).to_lowercase().ends_with(&suffix));
+    // As in a resource's `agent`, a name without a provider means the packaged agent.
+    if agents.iter().any(|agent| agent.path.is_some()) {
+        agents.retain(|agent| agent.path.is_some());
+    }
     if let Some(index) = agents.iter().position(|agent| agent.name == name || agents.len() == 1) {
         return Ok(agents.swap_remove(index));
     }
@@ -131,6 +139,9 @@ fn find(name: &str) -> Result<Agent, Failure> {
 /// The metadata of the OCF agent `PROVIDER:NAME` on this machine.
 pub(crate) fn ocf_metadata(agent: &str) -> Option<Metadata> {
     let (provider, name) = agent.split_once(':').unwrap_or(("heartbeat", agent));
+    if let Some(shipped) = ShippedAgent::find(provider, name) {
+        return shipped.metadata();
+    }
     let path = Path::new(OCF_ROOT).join("resource.d").join(provider).join(name);
     let is_installed = !agent.contains('/') && !provider.starts_with('.') && path.is_file();
     is_installed.then(|| describe_ocf_agent(Path::new(OCF_ROOT), &path, "NAME"))?
@@ -138,14 +149,16 @@ pub(crate) fn ocf_metadata(agent: &str) -> Option<Metadata> {
 
 fn describe(agent: &Agent) -> Result<Description, Failure> {
     let is_ocf = agent.name.starts_with("ocf:");
-    let (metadata, action) = if is_ocf {
-        (describe_ocf_agent(Path::new(OCF_ROOT), &agent.path, "NAME"), "meta-data")
-    } else {
-        (describe_fence_agent(&agent.path), "-o metadata")
+    let (metadata, command) = match &agent.path {
+        None => (ocf_metadata(agent.name.trim_start_matches("ocf:")), String::new()),
+        Some(path) if is_ocf => {
+            (describe_ocf_agent(Path::new(OCF_ROOT), path, "NAME"), format!("{} meta-data", path.display()))
+        }
+        Some(path) => (describe_fence_agent(path), format!("{} -o metadata", path.display())),
     };
     let metadata = metadata.ok_or_else(|| Failure::Wish {
         what: format!("{} printed no valid metadata", agent.name),
-        help: format!("run `OCF_ROOT={OCF_ROOT} {} {action}` to see why", agent.path.display()),
+        help: format!("run `OCF_ROOT={OCF_ROOT} {command}` to see why"),
     })?;
     let operations = if is_ocf { operations(&metadata) } else { Vec::new() };
     let is_set_by_daemon = |name: &str| !is_ocf && ["action", "plug"].contains(&name);

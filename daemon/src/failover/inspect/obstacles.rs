@@ -15,7 +15,7 @@ use ringbeat_adapters::health::Obstacles;
 use ringbeat_adapters::orders::agent_of;
 use ringbeat_admin::resource_index::{ResourceIndex, predecessors};
 use ringbeat_agents::listeners::ServicePorts;
-use ringbeat_agents::{Agent, check_access, check_account};
+use ringbeat_agents::{Agent, ShippedAgent, check_access, check_account};
 use ringbeat_core::node::controller::place_of;
 use ringbeat_core::node::floating::RoutingEntry;
 use ringbeat_core::policy::desired::{Desired, Kind, NotifyState, Resource, Route, is_link_local};
@@ -151,6 +151,7 @@ fn missing(resource: &Resource, host: &Host, is_prepared: impl Fn() -> bool) -> 
         };
     }
     let finding = match agent_of(resource) {
+        Ok(Agent::Ocf { provider, kind }) if ShippedAgent::find(&provider, &kind).is_some() => None,
         Ok(Agent::Ocf { provider, kind }) => {
             program_at(&resource.name, &format!("{OCF_ROOT}/resource.d/{provider}/{kind}"), "its agent")
         }
