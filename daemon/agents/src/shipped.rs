@@ -4,15 +4,17 @@
 use std::path::{Path, PathBuf};
 
 use crate::metadata::Metadata;
-use crate::order::Order;
+use crate::order::{Action, Order};
 
 const PROVIDER: &str = "ringbeat";
 const REDIS_WRAPPER: &str = "heartbeat-redis";
+const PAF_PROMOTION: &str = "heartbeat-pgsqlms-promote";
 const REDIS_METADATA: &str = include_str!("../ocf/ringbeat-redis.xml");
 const MARIADB_METADATA: &str = include_str!("../ocf/ringbeat-mariadb.xml");
 
 /// The name and the text of each file.
-pub(crate) const FILES: [(&str, &str); 6] = [
+pub(crate) const FILES: [(&str, &str); 7] = [
+    (PAF_PROMOTION, include_str!("../ocf/heartbeat-pgsqlms-promote")),
     (REDIS_WRAPPER, include_str!("../ocf/heartbeat-redis")),
     ("replication", include_str!("../ocf/replication")),
     ("ringbeat-mariadb", include_str!("../ocf/ringbeat-mariadb")),
@@ -65,6 +67,7 @@ pub(crate) fn executable(order: &Order, provider: &str, kind: &str, root: &Path,
     let wrapper: PathBuf = match (provider, kind) {
         // On its own, this agent promotes any replica.
         ("heartbeat", "redis") if order.is_promotable() => tools.join(REDIS_WRAPPER),
+        ("heartbeat", "pgsqlms") if order.action == Action::Promote => tools.join(PAF_PROMOTION),
         _ => return installed,
     };
     // The wrapper is missing if the disk was full at the upgrade.
@@ -85,7 +88,7 @@ mod tests {
             let output =
                 Command::new("sh").arg(agent.path(tools.path())).arg("meta-data").output().expect("a shell");
             assert_eq!(String::from_utf8_lossy(&output.stdout), agent.metadata);
-            assert!(agent.metadata().is_some_and(|metadata| metadata.can(crate::Action::Promote)));
+            assert!(agent.metadata().is_some_and(|metadata| metadata.can(Action::Promote)));
         }
     }
 }
