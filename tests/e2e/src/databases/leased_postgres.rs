@@ -30,10 +30,6 @@ pub(super) fn with_lease(ctx: &mut Ctx) -> Result<()> {
     run_series(ctx, "With the lease", true)
 }
 
-pub(super) fn without_protection(ctx: &mut Ctx) -> Result<()> {
-    run_series(ctx, "With the floating IP alone", false)
-}
-
 fn run_series(ctx: &Ctx, heading: &str, has_direct_clients: bool) -> Result<()> {
     let cluster = Cluster::new(ctx, &PGSQL, page()?)?;
     cluster.follow("Prepare the database", NODES)?;

@@ -1,7 +1,9 @@
-//! Replicated databases with Debian's agents, set up and operated by the commands of their how-to pages. A client writes all the
+//! Replicated databases, set up and operated by the commands of their how-to pages. A client writes all the
 //! time, and no acknowledged write may be lost.
 
 mod comparison;
+mod crashed_primary;
+mod elections;
 mod leased_postgres;
 mod mariadb;
 mod postgres;
@@ -41,15 +43,45 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "databases/paf", needs: PACKAGES, timeout: LONG, run: postgres::paf },
     Test { name: "databases/redis", needs: PACKAGES, timeout: LONG, run: redis::fails_over },
     Test { name: "databases/mariadb", needs: PACKAGES, timeout: LONG, run: mariadb::fails_over },
+    Test { name: "databases/redis_double_faults", needs: SERIES, timeout: LONG, run: redis::double_faults },
+    Test { name: "databases/leased_redis", needs: SWEEP, timeout: LONG, run: redis::with_lease },
+    Test { name: "databases/change_of_redis_agent", needs: SERIES, timeout: LONG, run: redis::changes_agent },
+    Test {
+        name: "databases/mariadb_double_faults",
+        needs: SERIES,
+        timeout: LONG,
+        run: mariadb::double_faults,
+    },
+    Test { name: "databases/leased_mariadb", needs: SERIES, timeout: LONG, run: mariadb::with_lease },
+    Test {
+        name: "databases/change_of_mariadb_agent",
+        needs: SERIES,
+        timeout: LONG,
+        run: mariadb::changes_agent,
+    },
+    Test { name: "databases/crashed_paf", needs: PACKAGES, timeout: LONG, run: crashed_primary::of_paf },
+    Test {
+        name: "databases/crashed_leased_paf",
+        needs: SERIES,
+        timeout: LONG,
+        run: crashed_primary::of_leased_paf,
+    },
+    Test { name: "databases/crashed_pgsql", needs: SERIES, timeout: LONG, run: crashed_primary::of_pgsql },
+    Test {
+        name: "databases/twice_crashed_paf",
+        needs: SERIES,
+        timeout: LONG,
+        run: crashed_primary::of_paf_twice,
+    },
+    Test {
+        name: "databases/local_client_of_pgsql",
+        needs: SERIES,
+        timeout: LONG,
+        run: crashed_primary::cut_off_with_local_client,
+    },
     Test { name: "databases/outages_of_pgsql", needs: SWEEP, timeout: LONG, run: postgres::outages_of_pgsql },
     Test { name: "databases/outages_of_paf", needs: SWEEP, timeout: LONG, run: postgres::outages_of_paf },
     Test { name: "databases/leased_pgsql", needs: SERIES, timeout: HOURS, run: leased_postgres::with_lease },
-    Test {
-        name: "databases/unfenced_pgsql",
-        needs: SERIES,
-        timeout: HOURS,
-        run: leased_postgres::without_protection,
-    },
     Test { name: "comparison/killed_nginx", needs: SERIES, timeout: HOURS, run: comparison::killed_nginx },
     Test { name: "comparison/killed_pgsql", needs: SERIES, timeout: HOURS, run: comparison::killed_pgsql },
     Test {

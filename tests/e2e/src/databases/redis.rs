@@ -1,48 +1,131 @@
-//! Redis. A write counts as acknowledged once `WAIT` has confirmed it for both replicas.
+//! Redis. A write counts as acknowledged once `WAIT` has confirmed it for one replica.
 
 use anyhow::{Result, ensure};
+use ringbeat_core::policy::desired::Role;
 
 use super::{
-    Cluster, Installation, NODES, Page,
-    writer::{Dialect, Writer, numbers},
+    Installation,
+    elections::{Database, Protection, Recipe},
+    writer::{Dialect, numbers},
 };
-use crate::Ctx;
-
-const REDIS: Installation = Installation {
-    files: &["/usr/lib/ocf/resource.d/heartbeat/redis", "/usr/bin/redis-server", "/usr/bin/redis-cli"],
-    directories: &["/etc/redis", "/var/lib/redis", "/var/log/redis"],
-    user: "redis",
-    runtime: "/run/redis",
+use crate::{
+    Broken, Ctx,
+    support::{expect::wait_for, resources::SERVER},
 };
 
-const DIALECT: Dialect = Dialect {
-    client: "redis-cli -h 10.78.0.50 -a secret --no-auth-warning",
-    write: |number| format!("SADD written {number}\nWAIT 2 500\nECHO #{number}\n"),
-    // One member was added, and two replicas have it.
-    acknowledged: |output| {
-        let rests = output.split("1\n2\n#").skip(1);
-        rests.flat_map(|rest| numbers(rest.split_once('\n').unwrap_or_default().0)).collect()
+const REDIS: Recipe = Recipe {
+    page: "redis.md",
+    installation: Installation {
+        files: &["/usr/lib/ocf/resource.d/heartbeat/redis", "/usr/bin/redis-server", "/usr/bin/redis-cli"],
+        directories: &["/etc/redis", "/var/lib/redis", "/var/log/redis"],
+        user: "redis",
+        runtime: "/run/redis",
     },
-    read: "SMEMBERS written",
+    dialect: Dialect {
+        client: "redis-cli -h 10.78.0.50 -a secret --no-auth-warning",
+        // redis-cli reconnects by itself, and `WAIT` counts only for the writes of its own connection.
+        write: |number| format!("CLIENT ID\nSADD written {number}\nWAIT 1 500\nCLIENT ID\nECHO #{number}\n"),
+        acknowledged,
+        read: "SMEMBERS written",
+    },
+    port: 6379,
+    install: "true",
+    create: "true",
+    count_replicas: "REDISCLI_AUTH=secret redis-cli info replication | grep -c state=online || true",
 };
+
+/// The resource with the agent of resource-agents.
+const PACKAGED_AGENT: &str = r#"
+[[resource]]
+name = "db"
+kind = "ocf"
+agent = "heartbeat:redis"
+parameters = { config = "/etc/redis/redis.conf" }
+operations = [
+    { action = "monitor", role = "promoted", interval_ms = 1000 },
+    { action = "monitor", role = "unpromoted", interval_ms = 2000 },
+    { action = "start", timeout_ms = 120000 },
+    { action = "stop", timeout_ms = 120000 },
+    { action = "notify", timeout_ms = 120000 },
+]
+"#;
+
+/// On one connection a member was added, and at least one replica has it.
+fn acknowledged(output: &str) -> Vec<u64> {
+    let lines: Vec<&str> = output.lines().collect();
+    let confirmed = lines.windows(5).filter_map(|replies| match replies {
+        [before, "1", "1" | "2", after, echo] if before == after => echo.strip_prefix('#'),
+        _ => None,
+    });
+    confirmed.flat_map(numbers).collect()
+}
+
+/// The last primary returns without its data. It must not be promoted, because the replicas would copy it.
+fn return_empty(database: &Database) -> Result<()> {
+    let (nodes @ [primary, ..], cluster) = (database.lose_both_copies()?, &database.cluster);
+    cluster.shell(primary, true, "rm -r /var/lib/redis/*")?;
+    cluster.start_daemons(&[primary])?;
+    wait_for(SERVER, "the empty server runs", || {
+        Ok(cluster.status()?.instances.iter().any(|it| it.node == primary && it.role.is_active()))
+    })?;
+    database.stays_without_primary(primary)?;
+    let is_promoted: bool = cluster.status()?.instances.iter().any(|it| it.role == Role::Promoted);
+    ensure!(!is_promoted, Broken("the empty server was promoted".to_owned()));
+    cluster.follow("If the last primary is lost for good", nodes)?;
+    cluster.verify(&database.writer, "a forced promotion")?;
+    database.replicating()?;
+    ensure!(
+        !cluster.shell(primary, true, "ringbeat attribute")?.contains("db-force"),
+        "db-force is still set"
+    );
+    Ok(())
+}
+
+/// A write that has reached no replica forbids the failover.
+fn write_without_replicas(database: &Database) -> Result<()> {
+    let ([primary, replicas @ ..], cluster) = (database.replicating()?, &database.cluster);
+    let redis = |node: &str, command: &str| {
+        cluster.shell(node, true, &format!("REDISCLI_AUTH=secret redis-cli {command}"))
+    };
+    replicas.iter().try_for_each(|node| database.block(node))?;
+    redis(primary, "client kill type replica")?;
+    wait_for(SERVER, "the cluster knows of such writes", || {
+        redis(primary, "set alone yes")?;
+        Ok(cluster.shell(replicas[0], true, "ringbeat attribute")?.contains(" ? -"))
+    })?;
+    database.lose_node(primary, || replicas.iter().try_for_each(|node| database.unblock(node)))?;
+    database.stays_without_primary(primary)?;
+    cluster.start_daemons(&[primary])?;
+    cluster.verify(&database.writer, "writes without a replica")?;
+    ensure!(
+        redis(database.replicating()?[0], "get alone")? == "yes\n",
+        Broken("the write is lost".to_owned())
+    );
+    Ok(())
+}
 
 pub(super) fn fails_over(ctx: &mut Ctx) -> Result<()> {
-    let cluster = Cluster::new(ctx, &REDIS, Page::read("redis.md")?)?;
-    cluster.follow("Prepare the servers", NODES)?;
-    cluster.configure(&["Configure the cluster"])?;
-    let [primary, ..] = cluster.roles(3)?;
-    let writer = Writer::start(&cluster.lab, DIALECT)?;
+    let events = [Database::crash_with_stale_replica, Database::kill_primary, Database::switch_over];
+    Database::new(ctx, &REDIS, Protection::Fencing)?.run(&events)
+}
 
-    cluster.crash(primary)?;
-    let nodes = cluster.roles(2)?;
-    cluster.start_daemons(&[primary])?;
-    let after = cluster.roles(3)?;
-    cluster.verify(&writer, "a crash of the primary")?;
-    ensure!(after == nodes, "the primary has moved again");
+pub(super) fn double_faults(ctx: &mut Ctx) -> Result<()> {
+    Database::new(ctx, &REDIS, Protection::Fencing)?.run(&[
+        Database::crash_beside_stopped_replica,
+        Database::wait_for_last_primary,
+        return_empty,
+        write_without_replicas,
+        Database::lose_power,
+    ])
+}
 
-    cluster.follow("Switch over", nodes)?;
-    let [next, ..] = cluster.roles(3)?;
-    cluster.verify(&writer, "a switch-over")?;
-    ensure!(next != nodes[0], "{} is still the primary", nodes[0]);
-    cluster.finish(writer)
+pub(super) fn with_lease(ctx: &mut Ctx) -> Result<()> {
+    let events = [Database::crash_with_stale_replica, Database::cut_off_primary, Database::hang_primary];
+    Database::new(ctx, &REDIS, Protection::Lease)?.run(&events)
+}
+
+/// The agent of resource-agents promotes the replica with the most data too.
+pub(super) fn changes_agent(ctx: &mut Ctx) -> Result<()> {
+    let events = [Database::crash_with_stale_replica, Database::switch_over, Database::change_agent];
+    Database::with_resource(ctx, &REDIS, "true", PACKAGED_AGENT)?.run(&events)
 }
