@@ -9,8 +9,8 @@
 //! deadlines count from its request, and each member's protection from its grant, which is later. So a silence cannot outlast the
 //! protection, however late any message or thread is. A member of an older release never grants.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use ringbeat_common::view::View;
 
