@@ -8,8 +8,17 @@ use crate::sources::{Finding, Source};
 const FOLDER: &str = "daemon/core/src/failover/";
 const ROLES: [&str; 3] = ["executor", "status", "coordinator"];
 /// The modules that may import all others. Any that is neither here nor a role lies below the roles.
-const ABOVE_ROLES: [&str; 8] =
-    ["by_hand", "desire", "gate", "output_queue", "primary", "queries", "restart", "routing"];
+const ABOVE_ROLES: [&str; 9] = [
+    "by_hand",
+    "desire",
+    "gate",
+    "instance_state",
+    "output_queue",
+    "primary",
+    "queries",
+    "restart",
+    "routing",
+];
 
 /// A module's path below the folder.
 type ModulePath = Vec<String>;
