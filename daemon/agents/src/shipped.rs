@@ -8,12 +8,14 @@ use crate::order::{Action, Order};
 
 const PROVIDER: &str = "ringbeat";
 const REDIS_WRAPPER: &str = "heartbeat-redis";
+const PAF_NOTIFICATION: &str = "heartbeat-pgsqlms-notify";
 const PAF_PROMOTION: &str = "heartbeat-pgsqlms-promote";
 const REDIS_METADATA: &str = include_str!("../ocf/ringbeat-redis.xml");
 const MARIADB_METADATA: &str = include_str!("../ocf/ringbeat-mariadb.xml");
 
 /// The name and the text of each file.
-pub(crate) const FILES: [(&str, &str); 7] = [
+pub(crate) const FILES: [(&str, &str); 8] = [
+    (PAF_NOTIFICATION, include_str!("../ocf/heartbeat-pgsqlms-notify")),
     (PAF_PROMOTION, include_str!("../ocf/heartbeat-pgsqlms-promote")),
     (REDIS_WRAPPER, include_str!("../ocf/heartbeat-redis")),
     ("replication", include_str!("../ocf/replication")),
@@ -67,6 +69,7 @@ pub(crate) fn executable(order: &Order, provider: &str, kind: &str, root: &Path,
     let wrapper: PathBuf = match (provider, kind) {
         // On its own, this agent promotes any replica.
         ("heartbeat", "redis") if order.is_promotable() => tools.join(REDIS_WRAPPER),
+        ("heartbeat", "pgsqlms") if order.action == Action::Notify => tools.join(PAF_NOTIFICATION),
         ("heartbeat", "pgsqlms") if order.action == Action::Promote => tools.join(PAF_PROMOTION),
         _ => return installed,
     };
@@ -90,5 +93,42 @@ mod tests {
             assert_eq!(String::from_utf8_lossy(&output.stdout), agent.metadata);
             assert!(agent.metadata().is_some_and(|metadata| metadata.can(Action::Promote)));
         }
+    }
+
+    /// Returns the arguments of the wrapper's update, if PAF has set `reported` and the server answers `position`.
+    fn update_by_paf_wrapper(reported: &str, position: &str) -> String {
+        let folder = tempfile::tempdir().expect("a folder");
+        let root: &Path = folder.path();
+        crate::tools::install(root).expect("they can be written");
+        std::fs::create_dir_all(root.join("resource.d/heartbeat")).expect("a folder");
+        let query = format!("[ $3 = -U ] && echo $* || echo 'name=\"a\" host=\"n1\" value=\"{reported}\"'");
+        let scripts =
+            [("resource.d/heartbeat/pgsqlms", "true"), ("attrd_updater", &query), ("setpriv", position)];
+        // A child writes them, because a file that this process has had open can be busy in another test's fork.
+        for (name, text) in scripts {
+            let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" > \"$0\" && chmod +x \"$0\"";
+            let status = Command::new("sh").args(["-c", write, name, text]).current_dir(root).status();
+            assert!(status.expect("a shell").success());
+        }
+        let output = Command::new("sh")
+            .args([&root.join(PAF_NOTIFICATION), Path::new("notify")])
+            .envs([("OCF_ROOT", root), ("HA_SBIN_DIR", root)])
+            .env("PATH", format!("{}:/usr/bin:/bin", root.display()))
+            .env("OCF_RESOURCE_INSTANCE", "db")
+            .env("OCF_RESKEY_CRM_meta_notify_type", "pre")
+            .env("OCF_RESKEY_CRM_meta_notify_operation", "promote")
+            .output()
+            .expect("a shell");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    #[test]
+    fn the_wrapper_of_paf_replaces_only_a_position_that_the_server_corrects() {
+        let (at_segment_start, replayed) = ("4#67108864", "echo 4#67448592");
+        assert_eq!(update_by_paf_wrapper(at_segment_start, replayed), "-n lsn_location-db -U 4#67448592\n");
+        assert_eq!(update_by_paf_wrapper("4#67448592", replayed), "");
+        assert_eq!(update_by_paf_wrapper("", replayed), "");
+        assert_eq!(update_by_paf_wrapper(at_segment_start, "false"), "");
     }
 }
