@@ -132,12 +132,14 @@ impl Writers {
         client(node)?.handover(AWAY_MS)?;
         node.stop(PATIENCE)?;
         self.await_writes()?;
-        // systemd removes the daemon's empty cgroups.
-        let tree: String = format!("{:?}/ringbeat-*", node.cgroup()?);
-        shell(
-            node,
-            &format!("grep -q 'populated 1' {tree}/cgroup.events || find {tree} -depth -type d -delete"),
-        )?;
+        // systemd removes the daemon's empty cgroups. On a node without it, the test does.
+        if !node.has_systemd() {
+            let tree: String = format!("{:?}/ringbeat-*", node.cgroup()?);
+            shell(
+                node,
+                &format!("grep -q 'populated 1' {tree}/cgroup.events || find {tree} -depth -type d -delete"),
+            )?;
+        }
         node.start(&StartOptions::default())?;
         wait("a new freezer has replaced the old one", || {
             freezers(node).map(|now| now.len() == 1 && now != former)
