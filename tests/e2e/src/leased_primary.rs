@@ -20,10 +20,10 @@ use crate::{
     Broken, Ctx, PACKAGES, Test,
     support::{
         commands::{prints, shell},
-        expect::{all_up, client, quiet, wait, wait_or_broken},
+        expect::{all_up, client, quiet, wait, wait_for, wait_or_broken},
         floating_ip::patient,
         node_config::hand_over,
-        resources::{Agent, LONG, promoted, report},
+        resources::{Agent, LONG, SERVER, promoted, report},
         sheet::settled,
     },
 };
@@ -32,6 +32,13 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "leased_primary/superseded", needs: PACKAGES, timeout: LONG, run: superseded },
     Test { name: "leased_primary/rides_out", needs: PACKAGES, timeout: LONG, run: rides_out },
     Test { name: "leased_primary/started_by_hand", needs: PACKAGES, timeout: LONG, run: started_by_hand },
+    Test {
+        name: "leased_primary/by_hand_with_fencing_off",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: by_hand_with_fencing_off,
+    },
+    Test { name: "leased_primary/hangs", needs: PACKAGES, timeout: LONG, run: hangs },
 ];
 
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
@@ -42,14 +49,15 @@ fn launch() -> Result<String> {
     Ok(format!("setsid {lab:?} serve 0.0.0.0:{PORT} > /dev/null 2>&1 & echo $! > /run/db.pid"))
 }
 
-/// Three nodes whose primary stays promoted without quorum, and the name of its node.
+/// Three nodes whose primary stays promoted without quorum, and the name of its node. The agent hangs while its server does.
 fn cluster(ctx: &Ctx, delay_ms: u64) -> Result<(Lab, Agent, String)> {
     let mut spec = LabSpec { addresses: Vec::new(), ..ctx.spec() };
     patient(&mut spec);
     let lab: Lab = ctx.running(spec)?;
     all_up(&lab)?;
     let script = format!(
-        r#"case "$1" in
+        r#"while grep -qs '^State:.T' "/proc/$(cat /run/db.pid 2> /dev/null)/status"; do sleep 0.1; done
+case "$1" in
 start) rm -f /run/db.promoted; {}; "$HA_SBIN_DIR/crm_master" -l reboot -v 10 ;;
 stop) kill "$(cat /run/db.pid)"; rm -f /run/db.pid; sleep 0.1 ;;
 promote) touch /run/db.promoted ;;
@@ -159,10 +167,38 @@ fn rides_out(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// A primary outside the gate is left running, and is not replaced without fencing.
+/// A primary that its agent cannot stop is killed behind the gate, and is replaced without a device.
+fn hangs(ctx: &mut Ctx) -> Result<()> {
+    let (lab, _agent, former) = cluster(ctx, 500)?;
+    let (node, other) = (lab.node(&former)?, lab.node(other_than(&[&former])?)?);
+    let timeouts: &str = "--op monitor:role=promoted,timeout=3s --op demote:timeout=3s --op stop:timeout=3s";
+    shell(&node, &format!("ringbeat resource set db {timeouts} --wait"))?;
+    ensure!(promoted(&lab, other.name(), 3)? == former, "the new timeouts have moved the primary");
+    shell(&node, "cp /run/db.pid /run/hung.pid; kill -STOP $(cat /run/db.pid)")?;
+    wait_for(SERVER, "another node is promoted", || {
+        Ok(matches!(&settled(&other, "db", Role::Promoted)?[..], [successor] if *successor != former))
+    })?;
+    first_answer(&lab, &promoted(&lab, other.name(), 2)?)?;
+    shell(&node, "kill -CONT $(cat /run/hung.pid) 2> /dev/null || true")?;
+    ensure!(server(&lab, &former)?.is_none(), Broken(format!("{former} answers beside its successor")));
+    lab.down()
+}
+
 fn started_by_hand(ctx: &mut Ctx) -> Result<()> {
+    outside_the_gate(ctx, true)
+}
+
+fn by_hand_with_fencing_off(ctx: &mut Ctx) -> Result<()> {
+    outside_the_gate(ctx, false)
+}
+
+/// A primary outside the gate is left running, and is not replaced without fencing.
+fn outside_the_gate(ctx: &Ctx, is_fencing_enabled: bool) -> Result<()> {
     let (lab, _agent, primary) = cluster(ctx, 500)?;
     let (node, other) = (lab.node(&primary)?, lab.node(other_than(&[&primary])?)?);
+    if !is_fencing_enabled {
+        shell(&node, "ringbeat property set stonith_enabled=false")?;
+    }
     shell(&node, &format!("ringbeat node maintenance {primary} --wait"))?;
     shell(&node, &format!("kill $(cat /run/db.pid); sleep 0.2; {}", launch()?))?;
     let process: Option<String> = first_answer(&lab, &primary)?;
