@@ -309,6 +309,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         leased_unit::TESTS,
         login_sessions::TESTS,
         databases::TESTS,
+        databases::fault_series::TESTS,
         agent_environment::TESTS,
         libraries::TESTS,
         pacemaker::TESTS,

@@ -4,7 +4,7 @@
 mod comparison;
 mod crashed_primary;
 mod elections;
-mod leased_postgres;
+pub(super) mod fault_series;
 mod mariadb;
 mod postgres;
 mod redis;
@@ -81,7 +81,6 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test { name: "databases/outages_of_pgsql", needs: SWEEP, timeout: LONG, run: postgres::outages_of_pgsql },
     Test { name: "databases/outages_of_paf", needs: SWEEP, timeout: LONG, run: postgres::outages_of_paf },
-    Test { name: "databases/leased_pgsql", needs: SERIES, timeout: HOURS, run: leased_postgres::with_lease },
     Test { name: "comparison/killed_nginx", needs: SERIES, timeout: HOURS, run: comparison::killed_nginx },
     Test { name: "comparison/killed_pgsql", needs: SERIES, timeout: HOURS, run: comparison::killed_pgsql },
     Test {

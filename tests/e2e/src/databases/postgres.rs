@@ -30,7 +30,7 @@ pub(super) const PGSQL: Installation = Installation {
     user: "postgres",
     runtime: "/run/postgresql",
 };
-const PAF: Installation =
+pub(super) const PAF: Installation =
     Installation { files: &["/usr/lib/ocf/resource.d/heartbeat/pgsqlms", "/usr/bin/psql"], ..PGSQL };
 
 pub(super) const DIALECT: Dialect = Dialect {

@@ -6,7 +6,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::PathBuf,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     thread,
@@ -26,6 +26,8 @@ const LOOK: Duration = Duration::from_millis(5);
 pub(crate) struct Fence {
     marks: Marks,
     is_over: Arc<AtomicBool>,
+    /// Locked while the switch acts.
+    acting: Arc<Mutex<()>>,
     switch: Option<thread::JoinHandle<()>>,
 }
 
@@ -65,15 +67,19 @@ esac
         fs::set_permissions(&agent, fs::Permissions::from_mode(0o755))?;
         let (marks, is_over) = (Marks(folder), Arc::<AtomicBool>::default());
         let (own, its, ends) = (Lab::open(&lab.spec().name)?, marks.clone(), Arc::clone(&is_over));
+        let acting: Arc<Mutex<()>> = Arc::default();
+        let lock: Arc<Mutex<()>> = Arc::clone(&acting);
         let switch = thread::spawn(move || {
             while !ends.load(Ordering::Relaxed) {
+                let guard = lock.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Err(error) = serve(&own, &its) {
                     return println!("- the power switch has failed: {error:#}");
                 }
+                drop(guard);
                 thread::sleep(LOOK);
             }
         });
-        Ok(Self { marks, is_over, switch: Some(switch) })
+        Ok(Self { marks, is_over, acting, switch: Some(switch) })
     }
 
     pub(crate) fn agent(&self) -> PathBuf {
@@ -107,6 +113,16 @@ esac
     pub(crate) fn let_go(&self, node: &str) -> Result<()> {
         self.marks.forget(node, &["held"])?;
         wait(&format!("{node} is off"), || Ok(self.marks.has(node, "off")))
+    }
+
+    /// Delays the switch while the guard lives, so that it turns off no node that the test is changing.
+    pub(crate) fn pause(&self) -> MutexGuard<'_, ()> {
+        self.acting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The node has power again. A pending order still turns it off.
+    pub(crate) fn restore_power(&self, node: &str) -> Result<()> {
+        self.marks.set(node, "on")
     }
 
     /// The agent does nothing for this node, and says so.
