@@ -139,7 +139,9 @@ impl Postgres {
     /// the page's keepalives end that wait.
     fn crash_during_logins(&self) -> Result<()> {
         let [primary, standbys @ ..] = self.replicating()?;
-        let hang = "kill -STOP $(head -1 ha/data/postmaster.pid); pkill -f '^postgres: walsender'";
+        // The backends stop too, or a monitor in progress would find no standby, and would take their scores away.
+        let hang = "kill -STOP $(head -1 ha/data/postmaster.pid); pkill -STOP -x postgres; \
+                    pkill -KILL -f '^postgres: walsender'";
         self.cluster.shell(primary, false, hang)?;
         for standby in standbys {
             // The first message of a login has 8 bytes.
