@@ -51,7 +51,8 @@ impl Member<'_> {
             return InstanceState::InDoubt;
         }
         // With `availability_first`, a node serves alone and can store nothing.
-        if self.context.authority.is_presumed && self.context.view.members.count_ones() == 1 {
+        let is_alone: bool = self.context.view.members.count_ones() == 1;
+        if is_alone && catalogue.desired.cluster.is_availability_first(self.context.config.is_pair) {
             return InstanceState::Unchecked;
         }
         if !self.is_settled() {
