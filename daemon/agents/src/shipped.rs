@@ -95,13 +95,14 @@ mod tests {
         }
     }
 
-    /// Returns the arguments of the wrapper's update, if PAF has set `reported` and the server answers `position`.
+    /// Returns the name and the value of the wrapper's update, if PAF has set `reported` and the server answers `position`.
     fn update_by_paf_wrapper(reported: &str, position: &str) -> String {
         let folder = tempfile::tempdir().expect("a folder");
         let root: &Path = folder.path();
         crate::tools::install(root).expect("they can be written");
         std::fs::create_dir_all(root.join("resource.d/heartbeat")).expect("a folder");
-        let query = format!("[ $3 = -U ] && echo $* || echo 'name=\"a\" host=\"n1\" value=\"{reported}\"'");
+        let query =
+            format!("[ $3 = -U ] && echo $2 $4 || echo 'name=\"a\" host=\"n1\" value=\"{reported}\"'");
         let scripts =
             [("resource.d/heartbeat/pgsqlms", "true"), ("attrd_updater", &query), ("setpriv", position)];
         // A child writes them, because a file that this process has had open can be busy in another test's fork.
@@ -126,7 +127,7 @@ mod tests {
     #[test]
     fn the_wrapper_of_paf_replaces_only_a_position_that_the_server_corrects() {
         let (at_segment_start, replayed) = ("4#67108864", "echo 4#67448592");
-        assert_eq!(update_by_paf_wrapper(at_segment_start, replayed), "-n lsn_location-db -U 4#67448592\n");
+        assert_eq!(update_by_paf_wrapper(at_segment_start, replayed), "lsn_location-db 4#67448592\n");
         assert_eq!(update_by_paf_wrapper("4#67448592", replayed), "");
         assert_eq!(update_by_paf_wrapper("", replayed), "");
         assert_eq!(update_by_paf_wrapper(at_segment_start, "false"), "");
