@@ -4,6 +4,7 @@
 //! promotion, and the promotion fails in favour of an instance that is ahead.
 
 use ringbeat_core::failover::Act;
+use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::desired::{Action, Notes};
 use ringbeat_core::policy::plan::Task;
 
@@ -111,7 +112,10 @@ impl World {
             }
         }
         if best.1 == slot || self.database().is_repaired {
-            return vec![Step::PromoteServer];
+            // The daemon's wrapper gives the new primary its score. That also outweighs a score that was kept, so the mutation undoes both.
+            let has_wrapper: bool = self.mutation != Mutation::PermanentScoreKept;
+            let score: Option<Step> = has_wrapper.then(|| Step::permanent(slot, SCORE, "1001"));
+            return [Step::PromoteServer].into_iter().chain(score).collect();
         }
         vec![Step::permanent(slot, SCORE, "1"), Step::permanent(best.1, SCORE, "1000"), Step::Fail]
     }
