@@ -47,11 +47,12 @@ fn is_cut(world: &World, slot: u8, has_grace: bool) -> bool {
 pub(crate) fn fencing(world: &World, target: u8) -> Option<Broken> {
     let episode = &world.facts.episode;
     let is_needed = episode.has_failure && episode.impaired >> target & 1 == 1 || is_condemned(world, target);
-    (!is_needed
-        && !is_starved(world, target)
-        && !(episode.has_failure && is_cut(world, target, true))
-        && !Exemption::Unprobed.excuses(world.facts.episode.unconfigured >> target & 1 == 1))
-    .then(|| ("needless_fencing", format!("{target} is healthy, and is fenced")))
+    let is_excused = || {
+        is_starved(world, target)
+            || episode.has_failure && is_cut(world, target, true)
+            || Exemption::Unprobed.excuses(episode.unconfigured >> target & 1 == 1)
+    };
+    (!is_needed && !is_excused()).then(|| ("needless_fencing", format!("{target} is healthy, and is fenced")))
 }
 
 /// Whether a daemon cannot know yet that nothing runs on its node.
