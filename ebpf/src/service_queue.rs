@@ -32,7 +32,7 @@ pub(crate) fn sender(packet: *mut __sk_buff) -> PacketSender {
         if id == 0 {
             break;
         }
-        if gated.iter().any(|gated_id| *gated_id == id) {
+        if gated.contains(&id) {
             let is_stopped =
                 |depth: u64| maps::STOPPED_CGROUPS.get_ptr(ancestor(packet, level + depth)).is_some();
             let has_stopped: bool = is_stopped(RUN_DEPTH) || is_stopped(UNIT_DEPTH);
