@@ -61,6 +61,8 @@ impl SmallGuest<'_> {
         // The lab sets the clock only if the kernel's command line has `ringbeat.guest`.
         let options = format!("OUTPUT={tty} ringbeat.guest");
         qemu.append_machine(&mut command, &kernel, &tree.pack()?, &options, &console, self.clock);
+        // The root file system may take half of the memory, and the lab's unoptimized executables have over 300 MB.
+        command.args(["-m", "1536"]);
         command.args(["-chardev", "stdio,id=output,signal=off"]).args(port).args(&self.devices);
         eprintln!("booting Linux {}", kernel.release);
         let mut guest = BoundChild::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
