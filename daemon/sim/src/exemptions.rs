@@ -61,6 +61,8 @@ exemptions! {
     NoCandidate: "No replica to promote",
     /// PAF compares only the instances that run, and none of them has an acknowledged write.
     AbsentWrite: "Write on no running replica",
+    /// Two nodes have lost each other on the clients' network, and no router or third node shows which of them is cut off.
+    NoThirdHost: "No third host",
     /// A node cannot read the configuration.
     OldBuild: "Older release",
 }
