@@ -58,6 +58,8 @@ enum Simulator {
     Stack,
     /// The same with a few lasting faults in a healthy cluster
     Outages,
+    /// The same without any option, and with a client whose network fails too
+    Defaults,
     /// The same with maintenance, unmanaged resources, drills and cluster stops
     Holds,
     /// What `mon`, readiness, `doctor` and `why` say of incidents
@@ -75,6 +77,7 @@ impl Simulator {
             Self::State => "state::the_promises_are_kept",
             Self::Failover => "odd_agents_and_builds_keep_their_promises",
             Self::Outages => "outages_keep_their_promises",
+            Self::Defaults => "defaults_keep_their_promises",
             Self::Holds => "holds_keep_their_promises",
             Self::Statements => "statements_are_true",
             Self::Databases => "databases_keep_their_promises",
@@ -201,7 +204,7 @@ mod tests {
 
     #[test]
     fn so_many_nodes_are_no_matter_of_the_state() {
-        assert_eq!(args("").simulators().unwrap().len(), 9);
+        assert_eq!(args("").simulators().unwrap().len(), 10);
         assert_eq!(args("--nodes 16").simulators().unwrap(), [Simulator::Cluster, Simulator::Ring]);
         assert_eq!(args("--only state").simulators().unwrap(), [Simulator::State]);
         assert!(args("--only state --nodes 16").simulators().is_err());

@@ -4,6 +4,7 @@
 //! Like the core it has no I/O and reads no clock. It is a crate of its own because the core must not depend on the types of
 //! agents or of the control socket.
 
+pub mod client_networks;
 pub mod descriptions;
 mod device_monitor;
 mod device_turns;

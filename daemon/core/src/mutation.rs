@@ -241,6 +241,22 @@ pub enum Mutation {
     AddedWithoutGate,
     /// An `[[address]]` is not announced when its gate opens.
     OpenedUnannounced,
+    /// A node never finds that it is cut off from its clients.
+    CutOffUnnoticed,
+    /// A node whose probes go unanswered counts as cut off, without the proof of a peer.
+    SilenceSuffices,
+    /// The node whose port returns first after a shared outage counts as better off at once.
+    SharedOutageIgnored,
+    /// A node takes its floating IPs back as soon as its port works again.
+    RecoveryTrusted,
+    /// A floating IP may move to a new daemon before that has checked its client networks.
+    PortUnchecked,
+    /// An idle node that is cut off keeps a healthy witness out of the view.
+    CutOffKeepsPlace,
+    /// A floating IP avoids a node that is cut off, even if it or its database then runs nowhere.
+    CutOffStrands,
+    /// A database moves with its floating IP before the grace period is over.
+    CutOffHasNoGrace,
     /// An action begins although the supervisor says that its view has ended.
     ViewUnchecked,
     /// The attributes of agents do not outlast a graceful restart.

@@ -101,7 +101,7 @@ fn ask_cluster(
                 witness::adopt_problems(&mut snapshot, &others.clone().unwrap_or_default());
             }
             findings.extend(doctor::cluster_findings(&snapshot, config));
-            findings.extend(desired.and_then(|desired| doctor::client_network_finding(&snapshot, desired)));
+            findings.extend(doctor::client_network_finding(&snapshot));
             readiness = doctor::readiness_findings(&snapshot, &SnapshotDetails::fetch(&mut client)?);
             if let Some(desired) = desired
                 .filter(|it| it.cluster.stonith_enabled && it.migration.is_none() && snapshot.failover.known)

@@ -8,6 +8,7 @@ pub mod conflict;
 mod ear;
 mod lines;
 mod notes;
+pub mod prober;
 mod promotion;
 mod reset;
 mod routes;

@@ -11,7 +11,8 @@ use ringbeat_agents::internet_checksum;
 pub const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
 const REQUEST: u16 = 1;
-const REPLY: u16 = 2;
+/// The operation of an ARP reply.
+pub const REPLY: u16 = 2;
 const EVERYBODY: [u8; 6] = [0xff; 6];
 /// All nodes of a link (RFC 4291, section 2.7.1), and its address in Ethernet (RFC 2464, section 7).
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
@@ -35,6 +36,15 @@ pub struct Claim {
     pub address: IpAddr,
     /// Who says so.
     pub mac: [u8; 6],
+}
+
+/// One end of a [`solicitation`]. The sender may lack an address, and the target's MAC address may be unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Station<Mac, Address> {
+    /// Its MAC address.
+    pub mac: Mac,
+    /// Its IP address.
+    pub address: Address,
 }
 
 /// The frames that say "this address is at this MAC address now". A host drops its routes through an IPv6 address that is
@@ -68,14 +78,56 @@ pub fn probe(address: IpAddr, mac: [u8; 6]) -> Vec<u8> {
             frame
         }
         IpAddr::V6(address) => {
-            let [.., a, b, c] = address.octets();
-            let group = Ipv6Addr::from([0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c]);
-            let mut icmp = vec![SOLICITATION, 0, 0, 0, 0, 0, 0, 0];
-            icmp.extend(address.octets());
-            let header = ethernet([0x33, 0x33, 0xff, a, b, c], mac, IPV6);
-            with_icmp(header, Ipv6Addr::UNSPECIFIED, group, icmp)
+            let (group, group_mac) = solicited_nodes(address);
+            with_icmp(ethernet(group_mac, mac, IPV6), Ipv6Addr::UNSPECIFIED, group, solicitation_for(address))
         }
     }
+}
+
+/// An ordinary ARP request or neighbour solicitation. None for IPv6 without an own address, because the answer would be multicast.
+pub fn solicitation(
+    own: Station<[u8; 6], Option<IpAddr>>,
+    target: Station<Option<[u8; 6]>, IpAddr>,
+) -> Option<Vec<u8>> {
+    match (own.address, target.address) {
+        (source, IpAddr::V4(_)) => {
+            let mut frame = probe(target.address, own.mac);
+            frame[..6].copy_from_slice(&target.mac.unwrap_or(EVERYBODY));
+            if let Some(IpAddr::V4(source)) = source {
+                frame[28..32].copy_from_slice(&source.octets());
+            }
+            Some(frame)
+        }
+        (Some(IpAddr::V6(source)), IpAddr::V6(address)) => {
+            let (to, to_mac) = target.mac.map_or_else(|| solicited_nodes(address), |mac| (address, mac));
+            let mut icmp = solicitation_for(address);
+            icmp.extend([SOURCE_LINK_LAYER, 1]);
+            icmp.extend(own.mac);
+            Some(with_icmp(ethernet(to_mac, own.mac, IPV6), source, to, icmp))
+        }
+        (_, IpAddr::V6(_)) => None,
+    }
+}
+
+/// The target of a neighbour advertisement.
+pub fn advertised(message: &[u8]) -> Option<Station<Option<[u8; 6]>, IpAddr>> {
+    let (fixed, options) = message.split_first_chunk::<OPTIONS>()?;
+    let target: [u8; 16] = fixed[8..].try_into().ok()?;
+    (fixed[0] == ADVERTISEMENT)
+        .then(|| Station { mac: link_layer(options, TARGET_LINK_LAYER), address: target.into() })
+}
+
+/// The multicast group of an address (RFC 4291, section 2.7.1), and that group's MAC address.
+const fn solicited_nodes(address: Ipv6Addr) -> (Ipv6Addr, [u8; 6]) {
+    let [.., a, b, c] = address.octets();
+    (
+        Ipv6Addr::from_octets([0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c]),
+        [0x33, 0x33, 0xff, a, b, c],
+    )
+}
+
+fn solicitation_for(address: Ipv6Addr) -> Vec<u8> {
+    [&[SOLICITATION, 0, 0, 0, 0, 0, 0, 0][..], &address.octets()].concat()
 }
 
 /// A MAC address as `ip link` writes it.

@@ -1,6 +1,6 @@
 //! A snapshot of this machine's interfaces and addresses, and the searches in it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::LinkMessage;
 use ringbeat_control::BondReport;
-use ringbeat_core::node::floating::scope;
+use ringbeat_core::node::floating::{ClientInterface, scope};
 use ringbeat_core::policy::desired::is_link_local;
 
 use super::interface::{Interface, parse};
@@ -144,11 +144,12 @@ pub struct InterfaceTable(
     pub(super) Arc<ArcSwap<Interfaces>>,
     Arc<ArcSwap<BTreeSet<(IpAddr, u32)>>>,
     Arc<ArcSwap<BTreeSet<String>>>,
+    Arc<ArcSwap<BTreeMap<u32, Vec<IpAddr>>>>,
 );
 
 impl InterfaceTable {
     pub(super) fn new(interfaces: Interfaces) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(interfaces)), Arc::default(), Arc::default())
+        Self(Arc::new(ArcSwap::from_pointee(interfaces)), Arc::default(), Arc::default(), Arc::default())
     }
 
     /// The newest snapshot.
@@ -163,6 +164,27 @@ impl InterfaceTable {
 
     pub(super) fn set_copper_links(&self, interfaces: BTreeSet<String>) {
         self.2.store(Arc::new(interfaces));
+    }
+
+    pub(super) fn set_gateways(&self, gateways: BTreeMap<u32, Vec<IpAddr>>) {
+        self.3.store(Arc::new(gateways));
+    }
+
+    /// An Ethernet interface with its own addresses and its default gateways, but without its link.
+    pub fn client_interface(&self, name: &str) -> Option<ClientInterface> {
+        let interfaces = self.0.load();
+        let ifindex =
+            interfaces.all.iter().find(|it| it.name == name && it.is_ethernet && !it.is_local)?.ifindex;
+        let is_own = |place: (IpAddr, u32)| interfaces.unmarked.contains(&place) && !self.is_adopted(&place);
+        let own =
+            interfaces.addresses.iter().filter(|(net, on)| *on == ifindex && is_own((net.addr(), ifindex)));
+        let routers = self.3.load().get(&ifindex).cloned().unwrap_or_default();
+        Some(ClientInterface { ifindex, addresses: own.map(|(net, _)| *net).collect(), routers, link: None })
+    }
+
+    /// The MAC address of an interface.
+    pub fn mac(&self, ifindex: u32) -> Option<[u8; 6]> {
+        self.0.load().by_index(ifindex)?.mac
     }
 
     /// Adds floating IPs that release 0.1 or another engine has left without a mark. Before Linux 6.4 an IPv4 address cannot get one later.

@@ -18,6 +18,7 @@ pub(crate) mod nic;
 mod port;
 mod reload_check;
 mod resolver;
+mod routers;
 pub mod selfcheck;
 mod sharing;
 mod temporary_routes;

@@ -18,7 +18,7 @@ use crate::netlink::{Netlink, read};
 /// An interface that shows no other use for so long is dedicated again.
 const FORGET: Duration = Duration::from_secs(600);
 /// Reserved addresses, which only a default route covers. They are looked up, and nothing is sent.
-const UNROUTED: [IpAddr; 2] =
+pub(super) const UNROUTED: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(240, 0, 0, 1)), IpAddr::V6(Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1))];
 
 /// What else uses the interface, as far as the snapshot shows. One address of each IP version is the link's own.

@@ -15,6 +15,7 @@ use super::interfaces::{InterfaceTable, Interfaces};
 use super::link::LinkSetup;
 use super::nic::{CopperPorts, IdleLimit, NicTuner, PortAddresses, TunedNic};
 use super::resolver::HostResolver;
+use super::routers::default_gateways;
 use super::sharing::{has_default_route, other_use};
 use super::{DatapathState, LinkBinding, Network, NetworkReload, SharedLink};
 use crate::exit::{Exit, Refusal};
@@ -267,6 +268,9 @@ impl NetworkWatcher {
             self.links.iter().filter_map(|link| link.setup.temporary_routes()).collect(),
         );
         self.update_nics(&interfaces);
+        if !self.config.own().witness() {
+            self.interfaces.set_gateways(default_gateways(&interfaces));
+        }
         lasting
     }
 

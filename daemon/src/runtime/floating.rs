@@ -1,6 +1,7 @@
 //! Connects the floating IP machine (`ringbeat_core::node::floating`) to the kernel, the interfaces and the other threads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -10,20 +11,21 @@ use ringbeat_config::{Config, NodeAddress, Service, unusable};
 use ringbeat_control::Event;
 use ringbeat_core::failover::has_lease;
 use ringbeat_core::node::floating::{
-    AddressEvent, Attach, ConfiguredAddress, Host, THREAD_EXITED, VirtualMac,
+    AddressEvent, Attach, ClientInterface, ClientLink, ConfiguredAddress, Host, THREAD_EXITED, VirtualMac,
 };
 use ringbeat_core::node::messages::AddressError;
 
 use super::KernelPort;
 use super::links::Links;
 use crate::address::AddressThread;
-use crate::address::wire::mac_text;
+use crate::address::prober::NeighbourProber;
+use crate::address::wire::{Station, mac_text};
 use crate::carrier;
 use crate::network::InterfaceTable;
 use crate::plane::Others;
 use crate::plane::pins::Pins;
 use crate::sys::clock::boot_ns;
-use crate::sys::socket::{interface_index, interface_name};
+use crate::sys::socket::{interface_flags, interface_index, interface_name};
 
 /// The threads and the facts that floating IPs need.
 pub struct AddressPort {
@@ -38,6 +40,8 @@ pub struct AddressPort {
     own: BTreeSet<String>,
     /// Why an interface can carry no floating IP. That never changes while it has its index.
     unsuited: BTreeMap<String, (u32, Option<String>)>,
+    /// None until a client network is watched.
+    prober: Option<io::Result<NeighbourProber>>,
 }
 
 impl AddressPort {
@@ -51,7 +55,7 @@ impl AddressPort {
     ) -> Self {
         let own =
             config.services().iter().filter_map(|service| service.interface().map(str::to_owned)).collect();
-        Self { thread, others, interfaces, support, own, unsuited: BTreeMap::new() }
+        Self { thread, others, interfaces, support, own, unsuited: BTreeMap::new(), prober: None }
     }
 
     fn unsuited(&mut self, interface: &str, ifindex: u32) -> Option<String> {
@@ -192,6 +196,35 @@ impl Host for ThisHost<'_> {
         (is_node || paths.any(|path| path.has(address)))
             .then_some("a node's heartbeat address")
             .or_else(|| unusable(net))
+    }
+
+    fn client_interface(&mut self, name: &str) -> Option<ClientInterface> {
+        let interface = self.port.interfaces.client_interface(name)?;
+        let uses_arp = interface_flags(name).is_ok_and(|flags| flags & libc::IFF_NOARP == 0);
+        if !uses_arp || carrier::fault(name).is_some() {
+            return None;
+        }
+        let open = || {
+            NeighbourProber::open().inspect_err(|error| {
+                tracing::warn!(%error, "cannot probe the client networks; only a lost carrier moves a floating IP");
+            })
+        };
+        self.port.prober.get_or_insert_with(open).as_ref().ok()?;
+        let mut paths = self.links.all.iter().filter_map(|link| link.binding.path.as_ref());
+        let path =
+            paths.find(|path| path.interface.as_ref().is_some_and(|it| it.ifindex == interface.ifindex));
+        let link = path.map(|path| ClientLink { id: path.id, peers: path.peers.clone() });
+        Some(ClientInterface { link, ..interface })
+    }
+
+    fn probe(&mut self, ifindex: u32, source: Option<IpAddr>, target: IpAddr) {
+        if let (Some(Ok(prober)), Some(mac)) = (&mut self.port.prober, self.port.interfaces.mac(ifindex)) {
+            prober.probe(ifindex, Station { mac, address: source }, target);
+        }
+    }
+
+    fn take_answers(&mut self) -> Vec<(u32, IpAddr)> {
+        self.port.prober.iter_mut().flatten().flat_map(NeighbourProber::take_answers).collect()
     }
 }
 

@@ -516,6 +516,9 @@ impl Runtime {
             Output::AnnounceResources => self.feed_addresses(addresses::Input::AnnounceResources),
             Output::Address(order) => self.feed_addresses(addresses::Input::Order(order)),
             Output::Stage(staged) => self.feed_addresses(addresses::Input::Stage(staged)),
+            Output::Connectivity { from, bytes } => {
+                self.feed_addresses(addresses::Input::Connectivity { from, bytes });
+            }
             Output::Watchdog(action) => return self.watchdog.carry_out(action),
             Output::Told(told) => {
                 self.link_watch.note(&told, self.kernel.identity.slot);
@@ -567,6 +570,13 @@ impl Runtime {
                     self.supervisor.handle(input, &mut self.kernel, self.now_ns)
                 }
                 addresses::Output::Controller(message) => self.threads.failover.send(message),
+                addresses::Output::Send { to, bytes, is_routine } => {
+                    self.links.send(to, &bytes, is_routine, &self.supervisor);
+                }
+                addresses::Output::Connectivity { slot, interface, is_cut_off } => {
+                    let event = ringbeat_adapters::client_networks::event(interface, is_cut_off);
+                    self.events.journal.tell(self.events.record_of(slot, event, boot_ns()));
+                }
                 addresses::Output::Event { address, event, stamp_ns } => {
                     self.tell_address(event_of(address, event), address, stamp_ns);
                 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_adapters::client_networks;
 use ringbeat_adapters::link_watch::edge_state;
 use ringbeat_adapters::operations;
 use ringbeat_admin::readiness::MembershipFacts;
@@ -259,6 +260,10 @@ fn status(runtime: &Runtime) -> Status {
         votes: votes(runtime),
         lease: lease(runtime),
         addresses: addresses(runtime),
+        client_networks: client_networks::watched(&runtime.floating),
+        client_network_faults: client_networks::faults(&runtime.floating, |slot| {
+            runtime.events.name_of(slot)
+        }),
         ring,
         warnings,
         pins: runtime.info.pins.as_ref().map(|pins| pins.folder().display().to_string()),

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-/// A packet socket bound to one interface and one protocol.
+/// A packet socket bound to one protocol, and to one interface or, with the index 0, to all.
 #[derive(Debug)]
 pub struct PacketSocket {
     socket: OwnedFd,
@@ -51,6 +51,34 @@ impl PacketSocket {
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
         rustix::io::write(&self.socket, frame)?;
         Ok(())
+    }
+
+    /// The same by this interface.
+    pub fn send_on(&self, ifindex: u32, frame: &[u8]) -> io::Result<()> {
+        // SAFETY: all zeros is a valid address.
+        let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
+        address.sll_family = libc::AF_PACKET as u16;
+        address.sll_ifindex = i32::try_from(ifindex).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let ethertype = frame.get(12..).and_then(<[u8]>::first_chunk).ok_or(io::ErrorKind::InvalidInput)?;
+        address.sll_protocol = u16::from_ne_bytes(*ethertype);
+        let (to, length) = ((&raw const address).cast(), size_of_val(&address) as libc::socklen_t);
+        // SAFETY: the frame and the address, each with its length.
+        let sent =
+            unsafe { libc::sendto(self.as_raw_fd(), frame.as_ptr().cast(), frame.len(), 0, to, length) };
+        if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    }
+
+    /// Takes a frame as [`Self::receive`] does, and gives its interface too.
+    pub fn receive_from(&self, frame: &mut [u8]) -> io::Result<(usize, u32)> {
+        // SAFETY: all zeros is a valid address.
+        let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
+        let mut length = size_of_val(&address) as libc::socklen_t;
+        let (buffer, from) = (frame.as_mut_ptr().cast(), (&raw mut address).cast());
+        // SAFETY: the buffer and the address, each with its length; no more than that is written.
+        let taken =
+            unsafe { libc::recvfrom(self.as_raw_fd(), buffer, frame.len(), 0, from, &raw mut length) };
+        let taken = usize::try_from(taken).map_err(|_| io::Error::last_os_error())?;
+        Ok((taken, address.sll_ifindex.cast_unsigned()))
     }
 
     /// Takes a frame; as much of it as there is room for.

@@ -7,7 +7,7 @@ use ringbeat_control::{
 
 use super::reachability::{isolation, ports, ring_ports, slow_link};
 use super::{Finding, Health};
-use crate::snapshot::CLUSTER_STOPPED;
+use crate::snapshot::{CLUSTER_STOPPED, cut_off_peer};
 use crate::states::{PeerState, is_up, peer_state};
 
 /// Resources that get a finding of their own. The snapshot's problems count the rest.
@@ -76,6 +76,10 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
     let peer = snapshot.peers.iter().find(|peer| peer.id == node.id);
     if let Some(finding) = peer.and_then(|peer| slow_link(&snapshot.links, peer)) {
         return finding;
+    }
+    if let Some(fault) = cut_off_peer(snapshot, node) {
+        let found = format!("{name} is no member, because {} is cut off on {}", fault.node, fault.interface);
+        return Finding::new("nodes", Health::Warning, found, format!("repair that port of {}", fault.node));
     }
     let start = format!("run `systemctl start ringbeatd` on {name}");
     let state = peer.map_or(Some(PeerState::Unknown), |peer| peer_state(&peer.state));
@@ -147,12 +151,22 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Opti
         format!("open the ring's UDP port{ring} on all nodes, and check that `cipher` is the same on all");
     let (check, advice) = match problem.code.as_str() {
         "node_lost" | "node_fenced" | "node_offline" | "link_down" | "link_degraded" | "link_flapping"
-        | "daemon_warning" => return None,
+        | "daemon_warning" | "node_parted" => return None,
         "failover_not_ready" | "fence_device_failed" if snapshot.failover.known => return None,
         "fence_device_failed" => ("fence devices", "check the device, its address and its credentials"),
         "failover_not_ready" => ("readiness", "run `ringbeat doctor` on a node that runs resources"),
         "node_unreported" => ("nodes", "run doctor again"),
         "start_blocked" => ("resources", "remove that cause before you clean up"),
+        "node_cut_off" => {
+            (super::client_networks::CHECK, "check that node's switch port, its VLAN and its cable")
+        }
+        "holder_cut_off" => (
+            super::client_networks::CHECK,
+            "check that node's switch port, its VLAN and its cable; `ringbeat explain NAME` shows why the address has not moved",
+        ),
+        "client_network_silent" => {
+            (super::client_networks::CHECK, "check the switch, and the ports of these nodes")
+        }
         "check_failed" => ("checks", "repair what the check tests; `ringbeat events` shows its error"),
         "disk_failing" => (super::STATE_DISK, "read `dmesg` there, and repair the disk or its file system"),
         "no_quorum" if isolation(snapshot).is_some() => (

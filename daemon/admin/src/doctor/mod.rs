@@ -1,5 +1,6 @@
 //! The checks of `ringbeat doctor`. Each finding that is not good says how to fix it.
 
+mod client_networks;
 mod cluster;
 mod databases;
 mod datapath;
@@ -16,13 +17,14 @@ mod safety;
 
 use serde::Serialize;
 
+pub use self::client_networks::client_network_finding;
 pub use self::cluster::{cluster_findings, quorum_only};
 pub use self::devices::device_findings;
 pub use self::kernel::kernel_findings;
 pub use self::node::NodeCheck;
 pub use self::nodes::{STATE_DISK, node_findings};
 pub use self::placement::placement_findings;
-pub use self::readiness::{client_network_finding, readiness_findings};
+pub use self::readiness::readiness_findings;
 pub use self::safety::{lease_finding, safety_findings};
 
 /// The result of a check.

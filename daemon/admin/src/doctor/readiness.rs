@@ -1,10 +1,7 @@
 //! The readiness table, and the failures that no check would notice.
 
-use std::net::IpAddr;
-
 use ringbeat_control::ClusterSnapshot;
-use ringbeat_core::node::controller::place_of;
-use ringbeat_core::policy::desired::{Desired, Kind, Moment};
+use ringbeat_core::policy::desired::Moment;
 
 use super::{Finding, Health};
 use crate::outlook::short_list;
@@ -71,27 +68,4 @@ fn drill_finding(details: &SnapshotDetails) -> Option<Finding> {
             "fix the cause, and repeat the drill",
         )
     })
-}
-
-/// Heartbeats on another network go on when the holder's client network fails behind its switch port.
-pub fn client_network_finding(snapshot: &ClusterSnapshot, desired: &Desired) -> Option<Finding> {
-    let resources = || desired.resources.iter().map(|it| desired.whole(it));
-    let rules = desired.locations.iter().filter_map(|it| it.rule.as_ref());
-    let is_watched =
-        rules.flat_map(|rule| rule.attributes()).any(|name| desired.reaches.iter().any(|it| it.name == name))
-            || !desired.cluster.gateways.is_empty()
-            || resources().any(|it| it.agent.as_deref().is_some_and(|agent| agent.ends_with(":ping")));
-    let mut addresses = resources().filter(|it| it.kind == Some(Kind::Address) && !is_watched);
-    let address = addresses.find(|address| match &snapshot.links[..] {
-        [link] if address.interface().is_empty() => place_of(address).is_ok_and(|(network, _)| {
-            link.address.to_string().parse().is_ok_and(|own: IpAddr| !network.contains(&own))
-        }),
-        links => links.iter().any(|link| link.interface != address.interface()),
-    })?;
-    let found = format!(
-        "no ping check watches the network of {}, so only a lost carrier there moves it",
-        address.name
-    );
-    let advice = "to fail over when a switch or router behind the port fails, add a [[reach]] for the gateway and a location rule on it";
-    Some(Finding::new("client network", Health::Good, found, advice))
 }

@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{
-    ClusterSnapshot, ConfigurationSnapshot, FailoverReport, FailoverSnapshot, HealthLevel, InstanceSnapshot,
-    InstanceState, LinkReport, LocationSnapshot, MemberState, NodeSnapshot, PeerReport, PeerTimings,
-    QuorumNode, QuorumReport, ResourceSnapshot, StateReport, Stats,
+    ClientNetworkFault, ClientNetworkState, ClusterSnapshot, ConfigurationSnapshot, FailoverReport,
+    FailoverSnapshot, HealthLevel, InstanceSnapshot, InstanceState, LinkReport, LocationSnapshot,
+    MemberState, NodeSnapshot, PeerReport, PeerTimings, QuorumNode, QuorumReport, ResourceSnapshot,
+    StateReport, Stats,
 };
 use ringbeat_core::policy::desired::{Desired, Kind, Location};
 use ringbeat_core::policy::plan;
@@ -138,6 +139,12 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         if is_forming && is_heard(node.id) {
             node.state = MemberState::Pending;
         }
+        // Such a node has not shut down, although the members may have nothing to recover from it.
+        let has_left = matches!(peer, Some(PeerState::Left | PeerState::Leaving));
+        let is_parted = is_heard(node.id) || node.witness && !has_left;
+        if node.state == MemberState::Offline && is_parted && first_cut_off(&daemon).is_some() {
+            node.state = MemberState::Lost;
+        }
         let instances = failover.resources.iter().flat_map(|resource| &resource.instances);
         let running = instances.filter(|it| it.state.is_running() && it.node.as_ref() == Some(&node.name));
         node.resources = running.count() as u32;
@@ -238,6 +245,22 @@ fn configuration(store: StateReport, desired: Option<&Desired>) -> Configuration
         fence_devices: desired.iter().flat_map(|it| &it.fence_devices).map(|it| it.name.clone()).collect(),
         locations: desired.iter().flat_map(|it| &it.locations).filter_map(location).collect(),
     }
+}
+
+fn first_cut_off(status: &ringbeat_control::Status) -> Option<&ClientNetworkFault> {
+    status.client_network_faults.iter().find(|fault| fault.state == ClientNetworkState::CutOff)
+}
+
+/// The fault of a client network that explains why a node which answers heartbeats is no member. A witness is often on that
+/// network alone, and the members must all hear each other.
+pub(crate) fn cut_off_peer<'a>(
+    snapshot: &'a ClusterSnapshot,
+    node: &NodeSnapshot,
+) -> Option<&'a ClientNetworkFault> {
+    let is_heard = snapshot.peers.iter().any(|peer| peer.id == node.id && is_up(peer));
+    let fault = first_cut_off(&snapshot.status)?;
+    let is_own_fault = fault.node == snapshot.status.node_name && node.witness;
+    (node.state == MemberState::Lost && (is_heard || is_own_fault)).then_some(fault)
 }
 
 /// `peer` is the failure detector's state of the node.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use ringbeat_control::HealthLevel::{Critical, Warning};
 use ringbeat_control::admin::OperationKind;
 use ringbeat_control::{
-    ClusterSnapshot, DaemonState, EdgeState, HealthLevel, InstanceState, LinkState, MemberState,
-    NodeSnapshot, Problem, ResourceSnapshot,
+    ClientNetworkState, ClusterSnapshot, DaemonState, EdgeState, HealthLevel, InstanceState, LinkState,
+    MemberState, NodeSnapshot, Problem, ResourceSnapshot,
 };
 
 use super::SnapshotDetails;
@@ -61,6 +61,7 @@ pub(super) fn find(
         let cause = if is_operation { super::CLUSTER_STOPPED } else { "stop_all_resources is set" };
         list.add(Warning, "resources_stopped", format!("{cause}: no resource runs"));
     }
+    client_networks(snapshot, &mut list);
     nodes(snapshot, &mut list);
     former_engines(facts, &mut list);
     let full: Vec<String> = facts.full_disks.iter().map(|(node, path)| format!("{node} ({path})")).collect();
@@ -141,11 +142,43 @@ fn former_engines(facts: &StandbyFacts, list: &mut ProblemList) {
     }
 }
 
+fn client_networks(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
+    let ports = |state: ClientNetworkState, is_holder: bool| -> Vec<String> {
+        let faults = snapshot.status.client_network_faults.iter();
+        let faults = faults.filter(|fault| fault.state == state && fault.is_holder == is_holder);
+        faults.map(|fault| format!("{} ({})", fault.node, fault.interface)).collect()
+    };
+    for (severity, code, text, ports) in [
+        (
+            Critical,
+            "holder_cut_off",
+            "cut off from the client network, and still holding a floating IP",
+            ports(ClientNetworkState::CutOff, true),
+        ),
+        (
+            Warning,
+            "node_cut_off",
+            "cut off from the client network",
+            ports(ClientNetworkState::CutOff, false),
+        ),
+        (
+            Warning,
+            "client_network_silent",
+            "no gateway and no other node answers on the client network",
+            ports(ClientNetworkState::Silent, false),
+        ),
+    ] {
+        list.add_all(severity, code, text, ports.iter());
+    }
+}
+
 fn nodes(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     let mut add = |code, text, applies: &dyn Fn(&NodeSnapshot) -> bool| {
         list.add_all(Warning, code, text, snapshot.nodes.iter().filter(|it| applies(it)).map(|it| &it.name));
     };
-    add("node_lost", "node lost", &|node| node.state == MemberState::Lost);
+    let is_parted = |node: &NodeSnapshot| super::cut_off_peer(snapshot, node).is_some();
+    add("node_lost", "node lost", &|node| node.state == MemberState::Lost && !is_parted(node));
+    add("node_parted", "node left out of the cluster until that port is repaired", &is_parted);
     add("node_fenced", "node fenced", &|node| node.state == MemberState::Fenced);
     add("node_offline", "node offline", &|node| {
         matches!(node.state, MemberState::Offline | MemberState::Unseen)

@@ -201,6 +201,8 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
     let mut steps = episode.events.clone();
     let cause = if is_failure(&events[first].details) {
         Some(first)
+    } else if let Some(at) = cut_off_holder(events, episode) {
+        Some(at)
     } else if let Some((at, reason)) = failed_track(events, episode) {
         steps.push(at);
         let cause = format!("{}; {reason}", events[at].message());
@@ -322,6 +324,29 @@ fn failed_track<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usi
             _ => None,
         })
     })
+}
+
+/// The loss of the client network that set the change off. A database follows its floating IP only after the grace period.
+fn cut_off_holder(events: &[EventRecord], episode: &Episode) -> Option<usize> {
+    let first = &events[episode.events[0]];
+    let lost = (episode.after..episode.events[0])
+        .rfind(|at| {
+            matches!(
+                events[*at].details,
+                Event::ClientNetworkLost { .. } | Event::ClientNetworkRestored { .. }
+            )
+        })
+        .filter(|at| matches!(events[*at].details, Event::ClientNetworkLost { .. }))?;
+    let is_left = match &first.details {
+        Event::Ordered { action, .. } => {
+            matches!(action.as_str(), "stop" | "demote") && first.node == events[lost].node
+        }
+        // An `[[address]]` has events only on the nodes that it moves between.
+        _ => first.address.is_some() && elapsed_ms(&events[lost], first) < REACTION_MS,
+    };
+    let is_overtaken =
+        |later: &EventRecord| matches!(later.details, Event::ConfigChanged { .. } | Event::DaemonStopping);
+    (is_left && !events[lost..episode.events[0]].iter().any(is_overtaken)).then_some(lost)
 }
 
 /// The loss of a node that set the change off, with the index of the membership without it.

@@ -178,6 +178,12 @@ impl Display for Message<'_> {
             Event::AddressConflict { mac } => {
                 write!(f, "address conflict: the host with MAC {mac} also uses {address}")
             }
+            Event::ClientNetworkLost { interface } => {
+                write!(f, "{node} is cut off from the client network on {interface}")
+            }
+            Event::ClientNetworkRestored { interface } => {
+                write!(f, "{node} reaches the client network on {interface} again")
+            }
 
             Event::Ordered { action, target: Some(target), reason } if resource.is_empty() => {
                 write!(f, "dispatched to {node}: {action} {target} ({reason})")

@@ -197,6 +197,10 @@ events! {
         "A floating IP cannot be removed. Its gate stays closed.", "Remove it with `ip address del`.";
     AddressConflict { mac: String } = "address_conflict", Warning,
         "Another host answers for a floating IP.", "Find the host with that MAC address.";
+    ClientNetworkLost { interface: String } = "client_network_lost", Warning,
+        "A node is cut off from the network of floating IPs, which other nodes reach.", "Check that node's switch port and its VLAN.";
+    ClientNetworkRestored { interface: String } = "client_network_restored", Info,
+        "A node that was cut off reaches the network of floating IPs again.", "";
 
     Ordered { action: String, target: Option<String>, reason: String } = "ordered", Info,
         "The coordinator dispatched an action to a node.", "";

@@ -76,6 +76,8 @@ impl Event {
             | Self::SoleSurvivor { warning: text }
             | Self::AddressFailed { reason: text }
             | Self::AddressStuck { reason: text }
+            | Self::ClientNetworkLost { interface: text }
+            | Self::ClientNetworkRestored { interface: text }
             | Self::Done { action: text }
             | Self::ResourceNowhere { reason: text }
             | Self::FencingFailed { reason: text } => text.clone(),

@@ -38,8 +38,8 @@ pub use snapshot::{
 pub use state::{ChangeReport, Committed, StateReport};
 pub use stats::{GateStats, LinkStats, Stats};
 pub use status::{
-    AddressReport, Bpf, DaemonState, KernelFeature, LeaseReport, Realtime, RingLink, RingReport, Status,
-    ViewReport, Votes,
+    AddressReport, Bpf, ClientNetworkFault, ClientNetworkReport, ClientNetworkState, DaemonState,
+    KernelFeature, LeaseReport, Realtime, RingLink, RingReport, Status, ViewReport, Votes,
 };
 pub use status_details::{DetailedFailoverReport, ErrorScope, InstanceDetails, NodeDetails, StatusDetails};
 pub use test_session::{

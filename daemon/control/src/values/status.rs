@@ -56,6 +56,12 @@ pub struct Status {
     /// The service addresses, in the configuration's order.
     #[serde(default)]
     pub addresses: Vec<AddressReport>,
+    /// The interfaces of floating IPs on which this node probes its neighbours.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub client_networks: Vec<ClientNetworkReport>,
+    /// The faults of client networks, on this node and on those that it hears.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub client_network_faults: Vec<ClientNetworkFault>,
     /// The ordered ring.
     #[serde(default)]
     pub ring: RingReport,
@@ -65,6 +71,41 @@ pub struct Status {
     pub pins: Option<String>,
     /// What this daemon took over from the one before, as in "planned restart, incarnation kept".
     pub adopted: Option<String>,
+}
+
+/// An interface of floating IPs, and the hosts that show whether it works.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientNetworkReport {
+    /// Its name.
+    pub interface: String,
+    /// Whether a default gateway has answered there.
+    pub has_gateway: bool,
+    /// The other nodes in its network.
+    pub neighbours: u32,
+}
+
+/// An interface of floating IPs that has a carrier, and gets no answers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientNetworkFault {
+    /// The node.
+    pub node: String,
+    /// Its interface.
+    pub interface: String,
+    /// Whether the fault is known to be that node's.
+    pub state: ClientNetworkState,
+    /// The node is cut off, and still holds a floating IP there.
+    pub is_holder: bool,
+}
+
+/// What is known of a [`ClientNetworkFault`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientNetworkState {
+    /// Hosts that answer another node do not answer this one.
+    CutOff,
+    /// No other node is known to be better off. A state of a later release reads as this.
+    #[serde(other)]
+    Silent,
 }
 
 /// A feature of the kernel, as the daemon found it by trying.

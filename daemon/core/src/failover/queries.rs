@@ -222,6 +222,12 @@ impl<'a> Member<'a> {
             .any(|(key, record)| self.is_started(key) && lone(key).is_some_and(|it| record.reaches(it)))
     }
 
+    /// Whether this node is known to run nothing, so that it can be lost without a fencing.
+    pub fn is_idle(self) -> bool {
+        let mut records = self.executor.records().values();
+        self.has_probed_all() && records.all(|record| !record.role.is_active() && record.in_flight.is_none())
+    }
+
     /// The attributes that this node has, and tells the others.
     pub fn attributes(self) -> &'a BTreeMap<String, String> {
         &self.executor.traits().attributes

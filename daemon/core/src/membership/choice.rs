@@ -1,8 +1,8 @@
 //! The choice: which of the nodes belong together, as a pure function of all rows.
 //!
 //! A group is a set of nodes that all hear one another, both ways. Of all groups the best comes first: one with a sole
-//! survivor, then a quorate one, then more votes, more nodes that hold something, more members of the highest quorate view that any row names,
-//! lower ids.
+//! survivor, then a quorate one, then more votes, more nodes that hold something, more nodes that do not step back, more members of
+//! the highest quorate view that any row names, lower ids.
 //! Those left out choose among themselves. So every node that knows the same rows makes the same choice, whatever the
 //! graph, and one-way cuts and partial partitions give one answer.
 //!
@@ -31,7 +31,7 @@ pub struct Known<'a> {
 }
 
 /// The order of groups; a greater one is better.
-type Rank = ((bool, bool), u32, u32, u32, u64);
+type Rank = ((bool, bool), u32, (u32, u32), u32, u64);
 
 impl Known<'_> {
     /// The group of the node in `own`; that node alone if there is no row of it.
@@ -53,9 +53,10 @@ impl Known<'_> {
         let holders = holders.fold(0, |set, row| set | 1 << row.slot);
         let survivors = self.present().filter(|row| row.is_survivor());
         let survivors = survivors.fold(0, |set, row| set | 1 << row.slot);
+        let idle = self.present().filter(|row| row.steps_back()).fold(0, |set, row| set | 1 << row.slot);
         let mut present = self.rows.iter().flatten().fold(0u64, |set, row| set | 1 << row.slot);
         while present & wanted != 0 {
-            let rank = |group: u64| self.rank(group, survivors, holders, latest.members);
+            let rank = |group: u64| self.rank(group, survivors, (holders, idle), latest.members);
             let group = best(&edges, present, rank);
             if group & wanted != 0 || group == 0 {
                 return group;
@@ -97,10 +98,12 @@ impl Known<'_> {
         self.rows.iter().flatten().filter(|row| self.over >> row.slot & 1 == 0)
     }
 
-    fn rank(&self, group: u64, survivors: u64, holders: u64, latest: u64) -> Rank {
+    fn rank(&self, group: u64, survivors: u64, (holders, idle): (u64, u64), latest: u64) -> Rank {
         let votes = self.voters.of(group);
         let quorate = self.rule.prefers(self.voters, group, votes);
-        let kept = (group & holders).count_ones();
+        // Among groups of one size, as two servers and a server with its witness are, this prefers that without an idle node.
+        let serving = if idle == 0 { 0 } else { (group & !idle).count_ones() };
+        let kept = ((group & holders).count_ones(), serving);
         // A weaker view is that of the nodes which the choice leaves over. If it broke the tie, each choice would cause the other.
         let latest_votes = self.voters.of(latest);
         let counts =

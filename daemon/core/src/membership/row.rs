@@ -34,7 +34,7 @@ pub struct Row {
     pub installed: View,
     /// The resources that are its own under that view, and [`Row::RUNS_RESOURCES`].
     pub holds: u64,
-    /// The resources that it could serve now.
+    /// The resources that it could serve now, and [`Row::STEPS_BACK`].
     pub able: u64,
     /// The digest of its electorate, whether it has never run another, and whether it is confirmed.
     pub electorate: u64,
@@ -48,6 +48,15 @@ impl Row {
     /// In `holds`: it has quorum, and runs a resource that runs on only one node. No `[[address]]` has this bit, and all
     /// releases count a node with any bit as a holder.
     pub const RUNS_RESOURCES: u64 = 1 << ringbeat_common::limits::SERVICE_GATE;
+
+    /// In `able`: it is cut off from its clients and runs nothing, so another node is the better member. No `[[address]]` has
+    /// this bit.
+    pub const STEPS_BACK: u64 = 1 << ringbeat_common::limits::SERVICE_GATE;
+
+    /// See [`Self::STEPS_BACK`].
+    pub const fn steps_back(&self) -> bool {
+        self.able & Self::STEPS_BACK != 0
+    }
 
     /// Whether it hears a slot.
     pub const fn hears(&self, slot: u8) -> bool {
@@ -132,6 +141,7 @@ impl Row {
     pub fn weighs_like(&self, other: &Self) -> bool {
         self.kind() == other.kind()
             && self.is_survivor() == other.is_survivor()
+            && self.steps_back() == other.steps_back()
             && (self.incarnation, self.heard, self.installed, self.holds)
                 == (other.incarnation, other.heard, other.installed, other.holds)
     }

@@ -12,6 +12,7 @@ use thiserror::Error;
 use super::controller::Roster;
 use crate::failover::{Beginning, PreparedStart};
 use crate::membership::electorate::Electorate;
+use crate::policy::signal::FaultyPort;
 use crate::state::StoreRole;
 
 /// A message for the supervisor.
@@ -50,6 +51,8 @@ pub enum ToSupervisor {
     AvailabilityFirst(bool),
     /// Whether this node runs a resource that runs on only one node.
     Holder(bool),
+    /// Whether this node is cut off from a client network, and runs nothing at all.
+    Idle(bool),
     /// With availability first: an interface or a check has recovered. The heartbeat links may be about to.
     Listen,
     /// An administrator has confirmed that all nodes but these members are off.
@@ -117,6 +120,8 @@ pub enum ToController {
     AddressLost { address: IpNet, why: String },
     /// Why a route or a rule of an address is not installed; none once all are.
     RoutingError { address: IpNet, error: Option<String> },
+    /// The interfaces on which clients may not reach this node.
+    FaultyPorts(Vec<FaultyPort>),
     /// The answer to [`ToSupervisor::Withdraw`], if its view was still installed.
     Withdrawn(View),
     /// These prepared starts have begun. Each gets a [`ToController::Address`].

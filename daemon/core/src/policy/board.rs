@@ -13,6 +13,7 @@ use super::desired::{Clone as CloneOf, Desired, Discovery, Fence, MultipleActive
 use super::hold::ResourceHold;
 use super::plan::Wait;
 use super::score::Score;
+use super::signal::FaultyPort;
 use super::status::{Instance, Lock, NodeState, Status};
 use crate::mutation::Mutation;
 
@@ -65,6 +66,7 @@ pub(super) struct Host<'a> {
     pub(super) probed: bool,
     pub(super) silent: bool,
     pub(super) reaches_gateway: Option<bool>,
+    pub(super) faulty_ports: Vec<FaultyPort>,
     /// It has to be fenced, for this reason.
     pub(super) fence: Option<String>,
     pub(super) attributes: BTreeMap<&'a str, String>,
@@ -235,6 +237,8 @@ pub(super) enum Cause {
     PendingTrack,
     FailbackDelay,
     NoGateway,
+    /// The position of a port among the faulty ones of this host.
+    CutOff(HostId, usize),
     Health,
     Stickiness,
     Unmanaged,

@@ -640,6 +640,7 @@ fn hosts<'a>(desired: &'a Desired, status: &'a Status) -> Vec<Host<'a>> {
             probed: node.probed,
             silent: node.silent,
             reaches_gateway: node.reaches_gateway(),
+            faulty_ports: node.faulty_ports(),
             fence: None,
             attributes,
             room: room.map(|(name, room)| (name.as_str(), *room)).collect(),

@@ -313,6 +313,7 @@ impl Board<'_> {
                 "another node is preferred, but failback_delay_ms has not passed".to_string()
             }
             Cause::NoGateway => "the node reaches none of the gateways".to_string(),
+            Cause::CutOff(host, port) => self.hosts[host].faulty_ports[port].to_string(),
             Cause::PendingTrack => "a tracked check has no result yet".to_string(),
             Cause::Lock => "locked to a node that was shut down".to_string(),
             Cause::Follows(number) => {

@@ -10,7 +10,7 @@
 //! | `board`, `build` | which nodes and resources are there, and what became of them? |
 //! | `grace` | which resources wait for an unreachable node? |
 //! | `hold` | which instances does a maintenance protect? |
-//! | `criteria`, `gateways`, `failback`, `provider` | what speaks for each node? |
+//! | `criteria`, `gateways`, `cut_off`, `failback`, `provider` | what speaks for each node? |
 //! | `bond`, `inherit`, `merge`, `ties` | what do resources want of one another? |
 //! | `place`, `copies`, `capacity`, `promotion` | where does each go, and in which role? |
 //! | `rival_primaries` | which of too many promoted instances stay? |
@@ -33,6 +33,7 @@ mod capacity;
 mod copies;
 mod course;
 mod criteria;
+mod cut_off;
 pub mod desired;
 mod explain;
 mod failback;
@@ -149,6 +150,7 @@ fn place<'a>(
         board.apply_criteria();
         board.avoid_shut_gates();
         board.apply_gateways(&exempt);
+        let avoiding = board.avoid_cut_off_nodes(&exempt);
         delayed.iter().for_each(|unit| board.delay_failback(*unit));
         for address in &unclaimable {
             let holder: HostId = board.units[*address].active[0];
@@ -158,6 +160,7 @@ fn place<'a>(
         let count = delayed.len() + exempt.len() + unclaimable.len();
         unclaimable.extend(board.unclaimable_moves());
         exempt.extend(board.stranded_by_gateways());
+        exempt.extend(avoiding.into_iter().filter(|unit| board.is_stranded_by_cut_off(*unit)));
         for (unit, failback) in board.failbacks() {
             delayed.extend((!is_due(&failback) && !delayed.contains(&unit)).then_some(unit));
             failbacks.push(failback);

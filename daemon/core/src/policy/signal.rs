@@ -3,9 +3,14 @@
 //! They travel as transient node attributes whose names begin with `#`, because older peers and the released status carry them
 //! so. Only this module knows those names and values. Agents and clients cannot write them.
 
+use std::fmt;
+
+use ipnet::IpNet;
+
 use super::desired::OperationPhase::{
     self, Blocked, Cancelled, Done, NotStarted, NotStopped, Starting, Stopped, Stopping,
 };
+use super::desired::Resource;
 use super::status::NodeStatus;
 
 /// The signals of one node. The attributes of agents have a limit of their own.
@@ -48,6 +53,72 @@ pub enum NodeSignal {
     Promoted { resource: String, epoch: u64 },
     /// The instance's promotion score is the one that its own start or demotion has set.
     StartScore { resource: String },
+    /// Clients may not reach the node on this interface.
+    FaultyPort(FaultyPort),
+}
+
+/// An interface for floating IPs that has a carrier, and may still be of no use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FaultyPort {
+    /// Its name.
+    pub interface: String,
+    /// What is wrong.
+    pub fault: PortFault,
+    /// The floating IPs that name no interface are on this one if they are in these subnets.
+    pub subnets: Vec<IpNet>,
+}
+
+/// The faults of a [`FaultyPort`], from the least to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PortFault {
+    /// The daemon has just started, and has checked no interface yet. Nothing that runs moves to it.
+    Unchecked,
+    /// It has just fallen silent, or has just recovered. Nothing moves to it, and nothing leaves it.
+    Doubtful,
+    /// Hosts that answer another node do not answer this one.
+    CutOff,
+    /// It has been cut off for the grace period.
+    Lasting,
+}
+
+impl PortFault {
+    const ALL: [Self; 4] = [Self::Unchecked, Self::Doubtful, Self::CutOff, Self::Lasting];
+
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Unchecked => "unchecked",
+            Self::Doubtful => "doubtful",
+            Self::CutOff => "cut-off",
+            Self::Lasting => "lasting",
+        }
+    }
+}
+
+impl FaultyPort {
+    /// Stands for all interfaces.
+    pub const UNCHECKED: Self =
+        Self { interface: String::new(), fault: PortFault::Unchecked, subnets: Vec::new() };
+
+    /// Whether a resource is a floating IP on this interface.
+    pub fn carries(&self, resource: &Resource) -> bool {
+        resource.address().is_some_and(|address| match resource.interface() {
+            _ if self.fault == PortFault::Unchecked => true,
+            "" => self.subnets.iter().any(|subnet| subnet.contains(&address)),
+            named => named == self.interface,
+        })
+    }
+}
+
+impl fmt::Display for FaultyPort {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.fault {
+            PortFault::Unchecked => out.write_str("the node has yet to check its client networks"),
+            PortFault::Doubtful => {
+                write!(out, "the client network on {} has just failed there", self.interface)
+            }
+            _ => write!(out, "cut off from the client network on {}", self.interface),
+        }
+    }
 }
 
 /// How far a node is in a benchmark's silence.
@@ -103,6 +174,7 @@ pub enum SignalKind {
     Primary,
     Promoted,
     StartScore,
+    FaultyPort,
 }
 
 /// Which later daemon of the node starts with a signal. A reboot ends all signals.
@@ -130,7 +202,7 @@ pub enum SignalChange {
 }
 
 impl SignalKind {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Gateways,
         Self::Claimed,
         Self::Claiming,
@@ -145,6 +217,7 @@ impl SignalKind {
         Self::Primary,
         Self::Promoted,
         Self::StartScore,
+        Self::FaultyPort,
     ];
 
     /// The kind for which the name of an attribute is reserved.
@@ -171,6 +244,7 @@ impl SignalKind {
             | Self::DrillScripts
             | Self::ClusterStopped
             | Self::RestartingPeers
+            | Self::FaultyPort
             | Self::Silence => SignalLifetime::GracefulRestart,
             Self::LateMaster | Self::Operation | Self::Promoted | Self::StartScore => {
                 SignalLifetime::Resources
@@ -205,6 +279,7 @@ impl SignalKind {
             Self::Primary => "#primary-",
             Self::Promoted => "#promoted-",
             Self::StartScore => "#start-score-",
+            Self::FaultyPort => "#faulty-port-",
         }
     }
 }
@@ -246,6 +321,15 @@ impl NodeSignal {
                 return (SignalKind::Primary.about(resource), slot.to_string());
             }
             Self::StartScore { resource } => (SignalKind::StartScore.about(resource), "1"),
+            Self::FaultyPort(FaultyPort { interface, fault, subnets }) => {
+                let (name, mut value) = (SignalKind::FaultyPort.about(interface), fault.word().to_owned());
+                for subnet in subnets.iter().map(|subnet| format!(" {subnet}")) {
+                    if name.0.len() + value.len() + subnet.len() <= ATTRIBUTE_BYTES_MAX {
+                        value += &subnet;
+                    }
+                }
+                return (name, value);
+            }
             Self::Promoted { resource, epoch } => {
                 return (SignalKind::Promoted.about(resource), epoch.to_string());
             }
@@ -284,6 +368,15 @@ impl NodeSignal {
             (SignalKind::Primary, _) => Self::Primary { resource: subject, slot: value.parse().ok()? },
             (SignalKind::Promoted, _) => Self::Promoted { resource: subject, epoch: value.parse().ok()? },
             (SignalKind::StartScore, _) => Self::StartScore { resource: subject },
+            (SignalKind::FaultyPort, _) => {
+                let mut words = value.split(' ');
+                let word = words.next()?;
+                Self::FaultyPort(FaultyPort {
+                    interface: subject,
+                    fault: PortFault::ALL.into_iter().find(|fault| fault.word() == word)?,
+                    subnets: words.filter_map(|subnet| subnet.parse().ok()).collect(),
+                })
+            }
             (SignalKind::Operation, _) => {
                 let (id, rest) = subject.split_once('-')?;
                 let (number, unstopped) = rest.split_once('-')?;
@@ -337,6 +430,17 @@ impl NodeStatus {
             NodeSignal::Promoted { epoch, .. } => Some(epoch),
             _ => None,
         }
+    }
+
+    /// The interfaces on which clients may not reach the node.
+    pub fn faulty_ports(&self) -> Vec<FaultyPort> {
+        let prefix = SignalKind::FaultyPort.prefix();
+        let named = self.attributes.iter().filter(|(name, _)| name.starts_with(prefix));
+        let ports = named.filter_map(|(name, value)| match NodeSignal::decode(name, &value.to_string())? {
+            NodeSignal::FaultyPort(port) => Some(port),
+            _ => None,
+        });
+        ports.collect()
     }
 
     /// None if the node has no `gateways`, or no steady result.

@@ -19,6 +19,8 @@ pub(crate) fn status() -> Status {
         incarnation: "7-0badcafe".to_owned(),
         config_version: 1,
         config_path: "/etc/ringbeat/ringbeat.toml".to_owned(),
+        client_networks: Vec::new(),
+        client_network_faults: Vec::new(),
         kernel: Vec::new(),
         bpf: Bpf { compiled: true, reason: None },
         realtime: Realtime { probe: "fifo 50".to_owned(), memory: "locked 12 MiB".to_owned(), granted: true },

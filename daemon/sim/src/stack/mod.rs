@@ -3,6 +3,7 @@
 mod bursts;
 mod coordinator;
 mod databases;
+mod defaults;
 mod devices;
 mod engine_change;
 mod exclusions;

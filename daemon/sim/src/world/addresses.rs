@@ -20,9 +20,14 @@ impl World {
     pub(crate) fn feed_addresses(&mut self, slot: u8, input: Input) {
         let (now_ns, node) = (self.local_ns(slot), &mut self.nodes[usize::from(slot)]);
         node.kernel.now_ns = now_ns;
-        let mut host =
-            HostView { host: &mut self.upper.machines[usize::from(slot)].host, kernel: &node.kernel };
+        let mut host = HostView {
+            host: &mut self.upper.machines[usize::from(slot)].host,
+            kernel: &node.kernel,
+            plan: &self.plan,
+            slot,
+        };
         node.daemon.floating.handle(input, &node.daemon.supervisor, &mut host, now_ns);
+        self.send_probes(slot);
         while let Some(output) = self.daemon(slot).floating.poll_output() {
             match output {
                 Output::Command(command) => {
@@ -34,6 +39,14 @@ impl World {
                     node.daemon.supervisor.handle(input, &mut node.kernel, now_ns);
                 }
                 Output::Controller(message) => self.tell_failover(slot, Job::Message(message)),
+                Output::Send { to, bytes, is_routine } => {
+                    for peer in ringbeat_core::slots::bits(to) {
+                        self.send_message(slot, peer, &bytes, is_routine);
+                    }
+                }
+                Output::Connectivity { slot: node, is_cut_off, .. } => {
+                    self.note(|| format!("{slot}: {node} is cut off: {is_cut_off}"));
+                }
                 Output::Event { address, event, .. } => self.note(|| format!("{slot}: {address} {event:?}")),
             }
         }
@@ -67,6 +80,7 @@ impl World {
             None if self.upper.former.is_some() => true,
             entry => entry.is_some_and(is_held) || is_handover && is_configured(address),
         });
+        host.answers.clear();
         host.table
             .values_mut()
             .filter(|it| !is_held(it))
@@ -176,6 +190,7 @@ impl World {
         let is_current = self.upper.machines[usize::from(slot)].host.ifindex == ifindex;
         if !is_current
             || !self.passes(slot, address)
+            || !self.reaches_clients(slot)
             || self.is_stormy() && self.dice.permille(self.plan.loss_permille)
         {
             return;

@@ -7,10 +7,11 @@ use ipnet::IpNet;
 use ringbeat_common::lease::{GATES, Words as _};
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_common::maps::Desired as GateEntry;
-use ringbeat_core::node::floating::{self, Attach, RoutingEntry, VirtualMac};
+use ringbeat_core::node::floating::{self, Attach, ClientInterface, RoutingEntry, VirtualMac};
 use ringbeat_core::node::messages::AddressError;
 
-use super::plan::MS;
+use super::clients::{interface_of, node_address};
+use super::plan::{MS, Plan};
 use crate::kernel::Kernel;
 
 pub(crate) const INTERFACE: &str = "eth0";
@@ -40,6 +41,9 @@ pub(crate) struct Host {
     pub(crate) routes: BTreeSet<RoutingEntry>,
     pub(crate) macs: Vec<VirtualMac>,
     pub(crate) table: BTreeMap<IpAddr, GateEntry>,
+    /// The targets of the probes that are being sent, and those that answer, each with its time.
+    pub(crate) probes: Vec<IpAddr>,
+    pub(crate) answers: Vec<(u64, IpAddr)>,
 }
 
 impl Default for Host {
@@ -55,6 +59,8 @@ impl Default for Host {
             routes,
             macs,
             table,
+            probes: Vec::new(),
+            answers: Vec::new(),
         }
     }
 }
@@ -101,6 +107,8 @@ impl Host {
 pub(crate) struct HostView<'a> {
     pub(crate) host: &'a mut Host,
     pub(crate) kernel: &'a Kernel,
+    pub(crate) plan: &'a Plan,
+    pub(crate) slot: u8,
 }
 
 impl floating::Host for HostView<'_> {
@@ -146,7 +154,8 @@ impl floating::Host for HostView<'_> {
     }
 
     fn own_networks(&self) -> Vec<(IpNet, String)> {
-        vec![(IpNet::new_assert([192, 0, 2, 200].into(), 24), INTERFACE.to_owned())]
+        let networks = [IpNet::new_assert(node_address(self.slot), 24), configured_address(199)];
+        networks.map(|network| (network, INTERFACE.to_owned())).into()
     }
 
     fn check_free(&self, _address: IpAddr) -> Result<(), String> {
@@ -193,5 +202,19 @@ impl floating::Host for HostView<'_> {
 
     fn reserved_as(&self, address: IpNet) -> Option<&'static str> {
         self.is_listed(address.addr()).then_some("an [[address]]")
+    }
+
+    fn client_interface(&mut self, _name: &str) -> Option<ClientInterface> {
+        let interface = interface_of(self.plan, self.slot).filter(|_| self.host.outages == 0)?;
+        Some(ClientInterface { ifindex: self.host.ifindex, ..interface })
+    }
+
+    fn probe(&mut self, _ifindex: u32, _source: Option<IpAddr>, target: IpAddr) {
+        self.host.probes.push(target);
+    }
+
+    fn take_answers(&mut self) -> Vec<(u32, IpAddr)> {
+        let arrived = self.host.answers.extract_if(.., |(at_ns, _)| *at_ns <= self.kernel.now_ns);
+        arrived.map(|(_, target)| (self.host.ifindex, target)).collect()
     }
 }

@@ -5,6 +5,7 @@
 mod addresses;
 pub(crate) mod administrator;
 mod agents;
+pub(crate) mod clients;
 pub(crate) mod controller;
 pub(crate) mod database;
 mod deeds;
@@ -315,7 +316,8 @@ impl World {
         let end_ns = self.now_ns + RESPONSE_NS.1;
         self.run_until(self.facts.changed_ns + RESPONSE_NS.0);
         while self.wrong.is_empty()
-            && let Some(pending) = promises::timely::pending(self)
+            && let Some(pending) =
+                promises::timely::pending(self).or_else(|| promises::clients::pending(self))
         {
             self.wrong.extend((self.now_ns >= end_ns).then_some(pending));
             self.run_until(self.now_ns + RESPONSE_NS.0);
@@ -386,9 +388,12 @@ impl World {
                 self.observe();
                 self.look_at_service();
                 promises::single_active::forget_ended(self);
+                let moved = promises::clients::moved(self);
+                self.wrong.extend(moved);
                 if self.now_ns.is_multiple_of(40 * LOOK_NS) {
                     self.wrong.extend(
                         promises::timely::overdue(self)
+                            .or_else(|| promises::clients::overdue(self))
                             .or_else(|| promises::operations::stuck(self))
                             .or_else(|| promises::independent::broken(self)),
                     );

@@ -7,6 +7,7 @@ use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::electorate::{Electorate, Record, Tenure};
 use ringbeat_core::quorum::{Rule, TieBreaker, Voters};
 
+use super::clients::ClientLayout;
 use super::strain::Strain;
 use crate::clock::RATES;
 use crate::splitmix::SplitMix;
@@ -59,6 +60,12 @@ pub(crate) enum Fault {
     StoreFails(u8),
     /// Its node configuration was edited. A daemon that starts with it is heard, and cannot join the others.
     Edited(u8),
+    /// Its port to the clients forwards nothing, and keeps its carrier.
+    Port(u8),
+    /// These nodes are on a switch that has lost its uplink to the clients and the router.
+    Uplink(u64),
+    /// The clients' router answers no probe.
+    Router,
 }
 
 impl Fault {
@@ -74,7 +81,7 @@ impl Fault {
             Self::Oneway(..) => (4, None),
             Self::Parted(_) => (5, None),
             Self::Graph(_) => (6, None),
-            Self::Link(..) => (7, None),
+            Self::Link(..) | Self::Port(_) | Self::Uplink(_) | Self::Router => (7, None),
             Self::RingOnly(..) => (8, None),
             Self::DiskHangs(slot) => (9, Some(slot)),
             Self::DiskFails(slot) => (10, Some(slot)),
@@ -169,6 +176,8 @@ pub(crate) struct Plan {
     /// The last node is in only one of the two configurations.
     pub(crate) list_change: Option<ListChange>,
     pub(crate) strain: Option<Strain>,
+    /// Without it, the nodes have nothing to probe, and only a lost carrier cuts one off.
+    pub(crate) clients: Option<ClientLayout>,
 }
 
 /// What the next configuration does with the last node.

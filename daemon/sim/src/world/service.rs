@@ -12,6 +12,7 @@ use crate::exemptions::Exemption;
 use crate::invariants::one_holder;
 use crate::world::node::{Node, TOKEN_DEADLINES};
 use crate::world::plan::{Fault, MS, Plan, US};
+use crate::world::promises::clients;
 use crate::world::{Event, LOOK_NS, World};
 use ringbeat_core::node::supervisor::Input;
 
@@ -200,7 +201,9 @@ impl World {
         let startup_ns = (20 * self.plan.interval_ns).max(100 * MS);
         for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
-            if passed_ns < startup_ns + SERVED_NS || holder.is_none() && self.is_held_up(resource) {
+            if passed_ns < startup_ns + SERVED_NS
+                || holder.is_none() && (clients::is_moving(self, resource) || self.is_held_up(resource))
+            {
                 continue;
             }
             let Some(holder) = holder else {
@@ -210,7 +213,11 @@ impl World {
             };
             let lapses = self.nodes[usize::from(holder)].kernel.table.load(lease::LAPSES);
             let before = *self.service.steady[usize::from(resource)].get_or_insert((holder, lapses));
-            if before != (holder, lapses) && !self.is_held_up(resource) {
+            // `clients::moved` judges a move for the clients' sake.
+            let is_for_clients = before.0 != holder && self.facts.ports.was_any_worse;
+            if is_for_clients {
+                self.service.steady[usize::from(resource)] = Some((holder, lapses));
+            } else if before != (holder, lapses) && !self.is_held_up(resource) {
                 let how = format!(
                     "address {resource} was served by (node, lapses) {before:?}, now {:?}",
                     (holder, lapses)

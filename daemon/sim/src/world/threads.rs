@@ -174,6 +174,9 @@ impl World {
             Output::Gate { gate, change, .. } => {
                 self.feed_addresses(slot, floating::Input::Gate { gate, change })
             }
+            Output::Connectivity { from, bytes } => {
+                self.feed_addresses(slot, floating::Input::Connectivity { from, bytes });
+            }
             Output::AnnounceResources => self.feed_addresses(slot, floating::Input::AnnounceResources),
             Output::Stage(addresses) => self.feed_addresses(slot, floating::Input::Stage(addresses)),
             Output::Accepted { slot: peer, incarnation } => {
@@ -239,7 +242,7 @@ impl World {
     }
 
     /// A message has an envelope for the incarnation that its sender knows. It travels on every link, and counts once.
-    fn send_message(&mut self, from: u8, to: u8, bytes: &[u8], is_routine: bool) {
+    pub(crate) fn send_message(&mut self, from: u8, to: u8, bytes: &[u8], is_routine: bool) {
         let node = &self.nodes[usize::from(from)];
         let Some(lives) =
             node.daemon.supervisor.detector().incarnation(to).map(|it| (node.incarnation(from), it))

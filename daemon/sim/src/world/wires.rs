@@ -27,11 +27,14 @@ impl Wires {
                 wires.part(link, 1 << slot);
             }
         }
+        let client_link = plan.clients.and_then(|layout| layout.link).map(usize::from);
         for fault in in_force {
             match plan.faults[*fault].2 {
                 Fault::Oneway(from, to) => (0..links).for_each(|link| wires.one(link, from, 1 << to)),
                 Fault::Parted(side) => (0..links).for_each(|link| wires.part(link, side)),
                 Fault::Link(link, side) => wires.part(usize::from(link), side),
+                Fault::Port(slot) if let Some(link) = client_link => wires.part(link, 1 << slot),
+                Fault::Uplink(side) if let Some(link) = client_link => wires.part(link, side),
                 Fault::Graph(seed) => {
                     let mut dice = SplitMix::new(seed);
                     for from in 0..plan.nodes {

@@ -10,7 +10,7 @@ use super::ledger::Ledger;
 use super::{Controller, Output};
 use crate::failover::Input;
 use crate::policy::desired::Desired;
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
+use crate::policy::signal::{FaultyPort, NodeSignal, SignalChange, SignalKind};
 use crate::policy::utilization;
 
 /// Routing errors leave room for other signals.
@@ -131,6 +131,19 @@ impl Controller {
             || self.machine.member().signals(SignalKind::RoutingError).count() < ROUTING_ERRORS_MAX
         {
             self.publish(SignalChange::to(signal, &SignalKind::RoutingError.about(&key.resource)));
+        }
+    }
+
+    pub(super) fn publish_faulty_ports(&mut self, ports: Vec<FaultyPort>) {
+        let signals: Vec<NodeSignal> = ports.into_iter().map(NodeSignal::FaultyPort).collect();
+        let before = self.machine.member().signals(SignalKind::FaultyPort).map(|signal| signal.name());
+        let mended: Vec<_> = before.filter(|name| signals.iter().all(|it| it.name() != *name)).collect();
+        for change in mended
+            .into_iter()
+            .map(SignalChange::Retract)
+            .chain(signals.into_iter().map(SignalChange::Publish))
+        {
+            self.publish(change);
         }
     }
 

@@ -548,6 +548,9 @@ impl Controller {
 
     fn prepare(&mut self, desired: &Desired) {
         self.order_addresses(addresses::prepare(desired, self.view));
+        if desired.migration.is_some() {
+            self.publish_faulty_ports(Vec::new());
+        }
         self.update_watchdog(Some(desired.cluster.stonith_watchdog_timeout_ms));
     }
 

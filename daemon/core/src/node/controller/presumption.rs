@@ -5,7 +5,7 @@ use crate::failover::Member;
 use crate::limits::LISTEN_NS;
 use crate::node::messages::ToSupervisor;
 use crate::policy::desired::Properties;
-use crate::policy::signal::NodeSignal;
+use crate::policy::signal::{NodeSignal, PortFault, SignalKind};
 
 /// The gateways are lost once none has answered for so long, in ns.
 const GATEWAY_LOSS_NS: u64 = 1_000_000_000;
@@ -18,6 +18,7 @@ pub(super) struct Presumption {
     /// The last values that were sent to the supervisor.
     pub(super) may_presume: bool,
     is_holder: Option<bool>,
+    is_idle: bool,
 }
 
 /// The results of the ping check of the gateways.
@@ -64,12 +65,16 @@ impl Presumption {
     }
 
     /// The messages for the supervisor, once after each change.
-    pub(super) fn changes(&mut self, member: Member<'_>, awaits_peer: bool) -> [Option<ToSupervisor>; 2] {
+    pub(super) fn changes(&mut self, member: Member<'_>, awaits_peer: bool) -> [Option<ToSupervisor>; 3] {
         let may = self.is_availability_first
             && (!awaits_peer || self.may_presume)
             && self.gateways.as_ref().is_none_or(|it| it.is_reached);
         let is_holder: bool = member.is_holder();
+        let is_cut_off =
+            |signal| matches!(signal, NodeSignal::FaultyPort(port) if port.fault >= PortFault::CutOff);
+        let is_idle = member.signals(SignalKind::FaultyPort).any(is_cut_off) && member.is_idle();
         [
+            (std::mem::replace(&mut self.is_idle, is_idle) != is_idle).then_some(ToSupervisor::Idle(is_idle)),
             (self.is_holder.replace(is_holder) != Some(is_holder)).then_some(ToSupervisor::Holder(is_holder)),
             (std::mem::replace(&mut self.may_presume, may) != may)
                 .then_some(ToSupervisor::AvailabilityFirst(may)),

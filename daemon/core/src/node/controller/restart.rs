@@ -11,8 +11,10 @@ use super::devices::SavedDevices;
 use super::{Controller, InheritedAddress, Output, StartupWaits, place_of};
 use crate::failover::{Authority, Input, Key, Version};
 use crate::mutation::Mutation;
+use crate::node::floating::AddressOptions;
 use crate::node::restart::{CheckState, Inheritance, LeftResource, RestartState, RunningState};
 use crate::policy::desired::Desired;
+use crate::policy::signal::FaultyPort;
 use crate::policy::signal::{NodeSignal, SignalChange, SignalKind, SignalLifetime};
 use crate::state::Place;
 
@@ -45,6 +47,11 @@ impl Controller {
         if let Some(failures) = desired.and_then(|it| it.notes.memory.failures.get(&self.nodes.own_name())) {
             self.give(Input::Recalled { failures: failures.clone() });
         }
+        // The node may have been cut off while it was down, and must not attract a floating IP before it knows.
+        let is_unchecked = saved.failover.is_none()
+            && desired.is_some_and(|it| !AddressOptions::of(it).watches_nothing())
+            && !self.is_witness()
+            && self.mutation != Mutation::PortUnchecked;
         match stored {
             // Else it would be given something to do before it hears that again.
             Some(stored) if stored.is_partial => self.configure_partly(stored, false),
@@ -57,6 +64,9 @@ impl Controller {
         }
         let kept = addresses.iter().filter_map(|it| self.inherit(it, &history, now_ns)).collect();
         self.restore_saved(saved, now_ns);
+        if is_unchecked {
+            self.publish_faulty_ports(vec![FaultyPort::UNCHECKED]);
+        }
         kept
     }
 

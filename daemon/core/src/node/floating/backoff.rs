@@ -23,10 +23,15 @@ impl Backoff {
     /// One that is in force stays as it is. One that has been over for its own length is forgotten.
     pub(super) fn begin(&mut self, now_ns: u64) {
         if !self.is_in_force(now_ns) {
-            let is_repeated = now_ns < self.until_ns + self.length_ns;
-            self.length_ns = if is_repeated { BACKOFF_MAX_NS.min(2 * self.length_ns) } else { BACKOFF_NS };
-            self.until_ns = now_ns + self.length_ns;
+            self.renew(now_ns);
         }
+    }
+
+    /// The same, but one that is in force begins again.
+    pub(super) fn renew(&mut self, now_ns: u64) {
+        let is_repeated = now_ns < self.until_ns + self.length_ns;
+        self.length_ns = if is_repeated { BACKOFF_MAX_NS.min(2 * self.length_ns) } else { BACKOFF_NS };
+        self.until_ns = now_ns + self.length_ns;
     }
 
     pub(super) const fn is_in_force(&self, now_ns: u64) -> bool {

@@ -8,7 +8,7 @@ use super::backoff::Backoff;
 use super::interface::{AddressEvent, Attach, ConfiguredAddress, Host, Output};
 use super::lifecycle::{Lifecycle, Outcome};
 use super::record::{FloatingIp, Kind, Phase};
-use crate::membership::{self, choice::bits};
+use crate::membership::{self, choice::bits, row::Row};
 use crate::mutation::Mutation;
 use crate::node::messages::AddressError;
 use crate::node::supervisor::{self, GateChange, Supervisor};
@@ -20,8 +20,14 @@ pub(super) struct ConfiguredList {
     pub(super) entries: Vec<ConfiguredAddress>,
     /// Removed entries that still have a record.
     retired: Vec<IpAddr>,
-    /// The entries that the supervisor knows this node can hold; none after the list has changed.
+    /// The entries that this node can hold; none after the list has changed.
     able: Option<u64>,
+    /// Those that it leaves to others, because clients may not reach it.
+    pub(super) yielded: u64,
+    /// See [`Row::STEPS_BACK`].
+    pub(super) steps_back: bool,
+    /// What the supervisor was last told of all three.
+    offered: Option<u64>,
     /// An address has failed since the last check.
     has_failure: bool,
     /// The list has been set before, so the gates of new entries are attached in the background.
@@ -64,7 +70,7 @@ impl ConfiguredList {
                 table.remove(entry.address.addr(), host);
             }
         }
-        self.able = None;
+        (self.able, self.offered, self.yielded) = (None, None, 0);
         self.is_running = true;
     }
 
@@ -95,6 +101,7 @@ impl ConfiguredList {
         if self.able.is_none() || self.has_failure {
             self.check(table, supervisor, host);
         }
+        self.offer(table);
     }
 
     /// Checks interfaces and gates, and tells the supervisor if the addresses that this node can hold have changed.
@@ -103,8 +110,15 @@ impl ConfiguredList {
         let able = gates
             .fold(0, |able, gate| able | u64::from(self.check_one(gate, table, supervisor, host)) << gate);
         self.has_failure = false;
-        if self.able.replace(able) != Some(able) {
-            let input = supervisor::Input::Membership(membership::Input::Able { resources: able });
+        self.able = Some(able);
+        self.offer(table);
+    }
+
+    fn offer(&mut self, table: &mut Lifecycle) {
+        let Some(able) = self.able else { return };
+        let offered = able & !self.yielded | if self.steps_back { Row::STEPS_BACK } else { 0 };
+        if self.offered.replace(offered) != Some(offered) {
+            let input = supervisor::Input::Membership(membership::Input::Able { resources: offered });
             table.outputs.push_back(Output::Supervisor(input));
         }
     }

@@ -77,6 +77,35 @@ pub trait Host {
     fn is_listed(&self, address: IpAddr) -> bool;
     /// What else the address is, if it cannot be that of a resource.
     fn reserved_as(&self, address: IpNet) -> Option<&'static str>;
+
+    /// An interface on which neighbours can be probed; none if it has no carrier, or uses no ARP.
+    fn client_interface(&mut self, name: &str) -> Option<ClientInterface>;
+    /// Sends an ARP request or a neighbour solicitation. `source` is the host's own address, if it has one of that IP version.
+    fn probe(&mut self, ifindex: u32, source: Option<IpAddr>, target: IpAddr);
+    /// The targets that have answered since the last call, each with its interface.
+    fn take_answers(&mut self) -> Vec<(u32, IpAddr)>;
+}
+
+/// An interface for floating IPs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientInterface {
+    /// Its index.
+    pub ifindex: u32,
+    /// The host's own addresses on it.
+    pub addresses: Vec<IpNet>,
+    /// The default gateways behind it.
+    pub routers: Vec<IpAddr>,
+    /// The heartbeat link on it.
+    pub link: Option<ClientLink>,
+}
+
+/// A heartbeat link on a client network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientLink {
+    /// The link.
+    pub id: u8,
+    /// The other nodes' slots and addresses.
+    pub peers: Vec<(u8, IpAddr)>,
 }
 
 /// The MAC address under which neighbours know a floating IP.
@@ -128,6 +157,8 @@ pub enum Input {
     Members { before: u64, after: u64 },
     /// The cluster configuration has changed.
     Options(AddressOptions),
+    /// See [`supervisor::Output::Connectivity`].
+    Connectivity { from: u8, bytes: Vec<u8> },
     /// An interface may have changed.
     CheckInterfaces,
     /// A message of the address thread.
@@ -146,6 +177,10 @@ pub enum Output {
     Supervisor(supervisor::Input),
     /// A message for the controller.
     Controller(ToController),
+    /// See [`supervisor::Output::Send`].
+    Send { to: u64, bytes: Vec<u8>, is_routine: bool },
+    /// A node is cut off from the client network on this interface, or reaches it again.
+    Connectivity { slot: u8, interface: String, is_cut_off: bool },
     /// An event.
     Event { address: IpNet, event: AddressEvent, stamp_ns: u64 },
 }

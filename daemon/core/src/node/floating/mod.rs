@@ -7,6 +7,7 @@
 mod announcements;
 mod backoff;
 mod configured;
+mod connectivity;
 mod interface;
 mod lifecycle;
 mod record;
@@ -23,9 +24,14 @@ use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_common::maps::Desired as GateEntry;
 
 use self::configured::ConfiguredList;
+use self::connectivity::Connectivity;
+pub use self::connectivity::{
+    CLIENT_NETWORKS_MAX, NetworkFault, NetworkFaultKind, SHARED_OUTAGE_WAIT_NS, WatchedInterface,
+    is_connectivity_message,
+};
 pub use self::interface::{
-    Addition, AddressEvent, AddressInUse, Attach, Command, ConfiguredAddress, Host, Input, Output, Placement,
-    Presence, Removal, Report, Ticket, VirtualMac,
+    Addition, AddressEvent, AddressInUse, Attach, ClientInterface, ClientLink, Command, ConfiguredAddress,
+    Host, Input, Output, Placement, Presence, Removal, Report, Ticket, VirtualMac,
 };
 use self::lifecycle::Lifecycle;
 use self::record::Phase;
@@ -64,6 +70,8 @@ pub struct FloatingIps {
     table: Lifecycle,
     list: ConfiguredList,
     resources: Resources,
+    connectivity: Connectivity,
+    is_witness: bool,
 }
 
 impl FloatingIps {
@@ -73,15 +81,26 @@ impl FloatingIps {
             table: Lifecycle::new(mutation),
             list: ConfiguredList::new(is_witness),
             resources: Resources::default(),
+            connectivity: Connectivity::default(),
+            is_witness,
         }
     }
 
     /// Takes an input.
     pub fn handle(&mut self, input: Input, supervisor: &Supervisor, host: &mut impl Host, now_ns: u64) {
-        let Self { table, list, resources } = self;
+        let Self { table, list, resources, connectivity, is_witness } = self;
         table.now_ns = now_ns;
         match input {
-            Input::List(entries) => list.follow(entries, table, host),
+            Input::List(entries) => {
+                if !*is_witness {
+                    let place = |it: &ConfiguredAddress| {
+                        (it.address.addr(), it.interface.clone().unwrap_or_default())
+                    };
+                    connectivity.set_configured(entries.iter().map(place).collect());
+                    connectivity.check_interfaces(host);
+                }
+                list.follow(entries, table, host);
+            }
             Input::TakeOver { table: entries, kept } => {
                 Resources::take_over(entries, &kept, table, host);
                 list.take_over(table, supervisor, host);
@@ -100,10 +119,16 @@ impl FloatingIps {
                 if options.migration == Some(MigrationPhase::Trial) {
                     Resources::cede(table, host);
                 }
+                if !*is_witness {
+                    connectivity.set_resources(options.watched.clone(), options.grace_period_ms * MS);
+                    connectivity.check_interfaces(host);
+                }
                 table.configure(options);
                 resources.update_standby(table, host);
             }
+            Input::Connectivity { from, bytes } => connectivity.receive(from, &bytes, table, host),
             Input::CheckInterfaces => {
+                connectivity.check_interfaces(host);
                 list.check(table, supervisor, host);
                 resources.check(table, host);
             }
@@ -121,6 +146,9 @@ impl FloatingIps {
                 }
             }
             Input::Tick => {
+                connectivity.tick(table, supervisor, host);
+                list.yielded = connectivity.yielded_gates(supervisor, now_ns);
+                list.steps_back = connectivity.steps_back(now_ns);
                 list.tick(table, supervisor, host);
                 table.tick();
             }
@@ -134,8 +162,18 @@ impl FloatingIps {
     }
 
     /// When the next [`Input::Tick`] is due.
-    pub const fn next_timeout(&self) -> u64 {
-        self.table.next_timeout()
+    pub fn next_timeout(&self) -> u64 {
+        self.table.next_timeout().min(self.connectivity.next_timeout())
+    }
+
+    /// The faults of client networks that this node and its peers have found.
+    pub fn network_faults(&self) -> impl Iterator<Item = NetworkFault> {
+        self.connectivity.faults()
+    }
+
+    /// The interfaces whose client networks this node watches.
+    pub fn watched_interfaces(&self) -> impl Iterator<Item = WatchedInterface> {
+        self.connectivity.watched()
     }
 
     /// Gives up all addresses for an exit. After the outputs, these must be removed before the gates are.

@@ -49,6 +49,9 @@ pub struct AddressOptions {
     /// The plain link-local addresses that several resources have.
     pub(super) shared: BTreeSet<IpAddr>,
     pub(super) migration: Option<MigrationPhase>,
+    /// The addresses whose networks are watched, each with the interface that it names, if any.
+    pub(super) watched: Vec<(IpAddr, String)>,
+    pub(super) grace_period_ms: u64,
     former: Vec<RoutingEntry>,
 }
 
@@ -60,15 +63,24 @@ impl AddressOptions {
         self
     }
 
+    /// Whether no client network has to be watched for the resources.
+    pub const fn watches_nothing(&self) -> bool {
+        self.watched.is_empty()
+    }
+
     /// Leaves out what this version cannot parse.
     pub fn of(desired: &Desired) -> Self {
         let (mut options, mut link_local) =
             (Self { migration: desired.migration_phase(), ..Self::default() }, BTreeSet::new());
+        options.grace_period_ms = desired.cluster.grace_period_ms;
         for resource in
             desired.resources.iter().filter(|_| !desired.is_trial()).map(|resource| desired.whole(resource))
         {
             let Some(plain) = resource.address() else { continue };
             let address = scope::scoped(plain, resource.interface());
+            if desired.migration.is_none() {
+                options.watched.push((address, resource.interface().to_owned()));
+            }
             if let Some(label) = resource.parameters.get("label").and_then(|label| label.text()) {
                 options.labels.insert(address, label.to_owned());
             }

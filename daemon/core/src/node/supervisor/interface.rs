@@ -174,6 +174,8 @@ pub enum Output {
     /// Adds these addresses to their interfaces behind the closed gate, because their orders wait only for the lease. Those of
     /// an earlier call that are not held by now are removed.
     Stage(Vec<(IpNet, String)>),
+    /// A peer's message about a client network.
+    Connectivity { from: u8, bytes: Vec<u8> },
     /// Operates the watchdog device. Actions are carried out in order, and a result can take seconds.
     Watchdog(WatchdogAction),
     /// An event of the detector or the handshake.

@@ -33,6 +33,7 @@ use self::silence::Silence;
 use self::takeover::Takeover;
 use self::watchdog::{Conditions, Watchdog};
 pub use self::watchdog::{WatchdogAction, WatchdogConfig};
+use super::floating::is_connectivity_message;
 use super::messages::{ToController, ToReplication, ToSupervisor, ViewStatus};
 use crate::detector::{self, Detector, PeerState};
 use crate::failover::has_lease;
@@ -68,6 +69,8 @@ pub struct Supervisor {
     duplicate: Option<u64>,
     /// The addresses that this node can hold: as the thread has said, and as membership was told.
     able: (u64, u64),
+    /// See [`ToSupervisor::Idle`].
+    is_idle: bool,
     /// The last view whose ring has formed.
     ring_view: View,
     /// The members whose ring port is to be probed.
@@ -159,6 +162,7 @@ impl Supervisor {
             to_renew: None,
             duplicate: None,
             able: (0, 0),
+            is_idle: false,
             ring_view: View::NONE,
             ring_suspects: 0,
             interim_until_ns: None,
@@ -323,6 +327,7 @@ impl Supervisor {
                 self.update_views(membership::Input::AvailabilityFirst(is_on), kernel, now_ns);
             }
             ToSupervisor::Holder(is) => self.update_views(membership::Input::Holder(is), kernel, now_ns),
+            ToSupervisor::Idle(is_idle) => self.is_idle = is_idle,
             ToSupervisor::Listen => self.update_views(membership::Input::Listen, kernel, now_ns),
             ToSupervisor::Recover(members) => {
                 self.update_views(membership::Input::Recover { members }, kernel, now_ns)
@@ -475,6 +480,9 @@ impl Supervisor {
     ) {
         if self.duplicate.is_some() {
             return;
+        }
+        for (from, _, bytes) in messages.extract_if(.., |(_, _, bytes)| is_connectivity_message(bytes)) {
+            self.outputs.push_back(Output::Connectivity { from, bytes });
         }
         messages.retain(|(from, _, bytes)| {
             let Some(held) = Held::from_bytes(bytes) else { return true };

@@ -12,6 +12,21 @@ impl Supervisor {
         self.config.detector.peers.iter().copied().filter(|slot| *slot != self.config.membership.own)
     }
 
+    /// This node's slot.
+    pub const fn own_slot(&self) -> u8 {
+        self.config.membership.own
+    }
+
+    /// The failure detection timeout of a link, in ns.
+    pub fn link_timeout_ns(&self, link: u8) -> Option<u64> {
+        self.config.detector.links.iter().find(|times| times.link == link).map(|times| times.deadline_ns)
+    }
+
+    /// Whether this node is cut off from a client network, and runs no resource.
+    pub const fn is_idle(&self) -> bool {
+        self.is_idle
+    }
+
     /// The state of links and peers.
     pub const fn detector(&self) -> &Detector {
         &self.detector

@@ -8,6 +8,7 @@ mod failures;
 pub(crate) mod holds;
 mod network;
 mod partitions;
+pub(crate) mod ports;
 
 use std::sync::Arc;
 
@@ -30,6 +31,7 @@ pub(crate) struct Facts {
     pub(crate) episode: Episode,
     pub(crate) failures: Failures,
     pub(crate) holds: holds::HoldFacts,
+    pub(crate) ports: ports::PortFacts,
     /// The replaced configurations by which some node may still act, or still runs a resource without its gate.
     pub(crate) unapplied: Vec<Arc<Desired>>,
     /// An administrator has declared a majority off.
@@ -65,6 +67,7 @@ impl Facts {
             partitions: Vec::new(),
             episode: Episode::default(),
             holds: holds::HoldFacts::default(),
+            ports: ports::PortFacts::default(),
             unapplied: Vec::new(),
             failures: Failures::default(),
             has_recovered: false,
@@ -120,6 +123,9 @@ impl World {
             }
         }
         self.observe_network();
+        if self.plan.clients.is_some() {
+            self.observe_ports();
+        }
         if self.upper.story.has_resources() {
             for (seen, node) in self.facts.seen.iter_mut().zip(&self.nodes) {
                 let controller = node.daemon.failover.controller();

@@ -49,6 +49,7 @@ pub(crate) fn unsettled(world: &World, slots: u64) -> Option<Broken> {
                 || machine.host.addresses.iter().filter(|(address, _)| world.serves_address(slot, **address));
             if let Some((address, _)) =
                 served().find(|(it, _)| world.service.neighbours.get(it) != Some(&slot))
+                && world.reaches_clients(slot)
             {
                 let cached = world.service.neighbours.get(address);
                 return Some((

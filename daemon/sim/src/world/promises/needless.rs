@@ -123,7 +123,12 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
             && (is_loose || desired.cluster.placement_strategy != PlacementStrategy::Default);
     // The loss of these nodes may move it.
     let is_moved_by = |nodes: u64| nodes != 0 && is_loose || names.len() > 1 && nodes & hosts != 0;
+    let ports = &world.facts.ports;
+    let has_address = desired.resources.iter().any(|it| it.address().is_some() && names.contains(&*it.name));
+    let follows_clients = (has_address || is_loose)
+        && if act.fence == Fence::Lease { ports.was_any_worse } else { ports.was_any_worse_for_long };
     let is_needed = is_commanded
+        || follows_clients
         || absent >> slot & 1 == 1
         || episode.doubled.contains(name)
         || failures.any_of(desired, &names)

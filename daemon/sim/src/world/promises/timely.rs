@@ -238,7 +238,7 @@ fn has_unmanaged_rival(world: &World, desired: &Desired, resource: &Resource) ->
 }
 
 /// Whether the members' disks keep them from running something on one of the `eligible` nodes.
-fn lacks_state(world: &World, members: u64, eligible: u64) -> bool {
+pub(super) fn lacks_state(world: &World, members: u64, eligible: u64) -> bool {
     let (starved, survivors) = (world.starved() & members, world.survivors());
     let voting = members & world.slots(|slot| world.upper.machines[usize::from(slot)].record.has_vote);
     let is_enough = |set: u64| world.plan.has_quorum(set) && set & eligible != 0;

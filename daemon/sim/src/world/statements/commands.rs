@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_adapters::client_networks;
 use ringbeat_adapters::link_watch::edge_state;
 use ringbeat_adapters::operations::standing_name;
 use ringbeat_adapters::report::FailoverSample;
@@ -163,6 +164,8 @@ impl World {
             config_path: String::new(),
             bpf: Bpf { compiled: true, reason: None },
             kernel: Vec::new(),
+            client_networks: client_networks::watched(&node.daemon.floating),
+            client_network_faults: client_networks::faults(&node.daemon.floating, |slot| format!("n{slot}")),
             realtime: Realtime { probe: String::new(), memory: String::new(), granted: true },
             links_up: self.plan.links.into(),
             links_total: self.plan.links.into(),
