@@ -48,7 +48,7 @@ fn readiness(ctx: &mut Ctx) -> Result<()> {
     let table = [
         "ok: if n1 fails, ip, web would start on n2 after ",
         "ok: if n3 fails, no resource would move",
-        "no ping check watches the network of ip",
+        "client network: ok: floating IPs leave a node that is cut off on svc0",
     ];
     prints(&n3, "doctor", &table)?;
 

@@ -21,6 +21,7 @@ mod cli;
 mod client_view;
 mod codes;
 mod corosync_conf;
+mod cut_off;
 mod daemons;
 mod databases;
 mod diagnoses;
@@ -248,6 +249,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         nics::TESTS,
         cabling::TESTS,
         partial_links::TESTS,
+        cut_off::TESTS,
         frame_trace::TESTS,
         pacing::TESTS,
         routing::TESTS,

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     Broken, Ctx,
     support::{
-        commands::{command, ringbeat},
+        commands::{command, ringbeat, shell},
         daemon_process::{PATIENCE, end, start},
         expect::{client, status, wait},
         fence_device::Fence,
@@ -277,6 +277,28 @@ agent = {fence:?}
             .map(drop)
     }
 
+    /// The client is the gateway, which a pair needs to tell which node is cut off.
+    fn fail_port(&self) -> Result<()> {
+        let holder = self.holder("address").context("no node has the address")?;
+        for node in self.model.running().filter(|node| !self.model.is_witness(*node)) {
+            let node = self.node(node)?;
+            shell(&node, "ip route replace default via 10.78.0.250")?;
+            wait("the gateway answers", || {
+                Ok(status(&node)?.client_networks.iter().any(|it| it.has_gateway))
+            })?;
+        }
+        self.lab.set_service_forwarding(&holder, false)?;
+        let since_ns = boottime_ns();
+        let moved = wait("another node serves", || {
+            Ok(self
+                .prober
+                .answers()
+                .last()
+                .is_some_and(|it| it.sent_ns > since_ns && format!("n{}", it.node) != holder))
+        });
+        self.lab.set_service_forwarding(&holder, true).and(moved)
+    }
+
     fn set_carriers(&self, is_up: bool) -> Result<()> {
         for node in self.model.with_held_address() {
             self.lab.set_service_carrier(&name(node), is_up)?;
@@ -320,6 +342,7 @@ agent = {fence:?}
                 thread::sleep(CARRIER_DELAY);
                 Ok(())
             }
+            Step::PortFailure => self.fail_port(),
             Step::Drill(resource) => self.drill(resource),
             Step::Hold(_) | Step::Maintenance(_) | Step::Fill(_) | Step::Free(_) => Ok(()),
             Step::ReadOnly(node) => self.node(node)?.set_read_only(true),

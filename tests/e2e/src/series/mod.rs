@@ -18,8 +18,8 @@ use self::{
     model::{
         ClusterHold, Shape,
         Step::{
-            self, Blip, CarrierLoss, Crash, Drill, Fill, Free, Hold, Maintenance, PowerLoss, ReadOnly,
-            Recover, Reload, Repair, Restart, Start, Stop, StopAndStart,
+            self, Blip, CarrierLoss, Crash, Drill, Fill, Free, Hold, Maintenance, PortFailure, PowerLoss,
+            ReadOnly, Recover, Reload, Repair, Restart, Start, Stop, StopAndStart,
         },
     },
 };
@@ -79,6 +79,7 @@ fn two(ctx: &mut Ctx) -> Result<()> {
         Start(0),
         Maintenance(None),
         Reload,
+        PortFailure,
     ];
     scripted(ctx, Shape::Two, &steps)
 }

@@ -38,6 +38,8 @@ pub(super) enum Step {
     Hold(Option<ClusterHold>),
     /// The service interface has no carrier for so many ms, on each node where a hold covers the address.
     CarrierLoss(u64),
+    /// The switch port of the address's holder forwards nothing, until the address has moved.
+    PortFailure,
     /// A drill moves this resource to a standby, and back.
     Drill(&'static str),
     /// A clean shutdown of the daemon, and its start.
@@ -169,6 +171,7 @@ impl Model {
                 self.can_commit() && hold.is_some() != self.hold.is_some()
             }
             Step::CarrierLoss(_) => self.with_held_address().next().is_some(),
+            Step::PortFailure => self.after(Step::Drill("address")).is_some(),
             Step::Drill(resource) => {
                 let has_standby = self.running().filter(|node| !self.is_witness(*node)).count() > 1;
                 let is_movable = !self.is_held(resource) && self.maintenance.is_none();
@@ -236,6 +239,7 @@ impl Model {
         match step {
             Step::Hold(_) | Step::Maintenance(_) | Step::CarrierLoss(_) => true,
             Step::Drill(moved) => moved != resource,
+            Step::PortFailure => resource != "address",
             _ => self.is_held(resource),
         }
     }
@@ -266,7 +270,7 @@ impl Model {
         loop {
             let node = random.below(self.nodes.len() as u64) as usize;
             let resource = RESOURCES[random.below(RESOURCES.len() as u64) as usize];
-            let step = match random.below(65) {
+            let step = match random.below(69) {
                 0..9 => Step::Restart(node),
                 9..11 => Step::Reload,
                 11..14 => Step::Maintenance(self.maintenance.is_none().then_some(node)),
@@ -286,6 +290,7 @@ impl Model {
                 53..56 => Step::CarrierLoss(100 + random.below(1400)),
                 56..60 => Step::Drill(resource),
                 60..64 => Step::StopAndStart(node),
+                64..68 => Step::PortFailure,
                 _ => Step::Recover(node),
             };
             if self.after(step).is_some() {

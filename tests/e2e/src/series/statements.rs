@@ -72,13 +72,14 @@ fn eventually(check: impl Fn() -> Result<()>) -> Result<()> {
 /// Each of these problems is shown if, and only if, the model has it.
 fn check_problems(snapshot: &ClusterSnapshot, model: &Model, is_witness: bool) -> Result<()> {
     let is_in_maintenance: bool = model.hold == Some(ClusterHold::Maintenance);
-    let expected: [(&[&str], bool); 6] = [
+    let expected: [(&[&str], bool); 7] = [
         (&["node_lost", "node_fenced", "node_offline"], model.running().count() < model.nodes.len()),
         (&["disk_full"], model.running().any(|node| model.full.contains(&node))),
         (&["disk_failing"], model.running().any(|node| model.read_only == Some(node))),
         (&["maintenance_mode"], is_in_maintenance && !is_witness),
         (&["node_maintenance"], model.maintenance.is_some() && !is_in_maintenance && !is_witness),
         (&["no_quorum", "resource_down", "link_down", "link_degraded", "check_failed"], false),
+        (&["node_cut_off", "holder_cut_off", "client_network_silent"], false),
     ];
     for (codes, is_due) in expected {
         let is_shown: bool = snapshot.problems.iter().any(|problem| codes.contains(&problem.code.as_str()));

@@ -180,6 +180,15 @@ impl Lab {
         self.node(topology::SWITCH)?.in_network(|| topology::ip_batch(&line))?
     }
 
+    /// Takes the switch port of a node's service interface out of its bridge, or puts it back. The carrier stays, as in a wrong VLAN.
+    pub fn set_service_forwarding(&self, node: &str, forwards: bool) -> Result<()> {
+        let port = topology::port(SERVICE, self.node(node)?.slot()?);
+        let master =
+            if forwards { format!("master {}", topology::bridge(SERVICE)) } else { "nomaster".to_owned() };
+        self.node(topology::SWITCH)?
+            .in_network(|| topology::ip_batch(&format!("link set {port} {master}\n")))?
+    }
+
     /// The cuts in force, by link, sender and receiver.
     pub fn cuts_in_force(&self) -> Result<Vec<CutInForce>> {
         let Ok(words) = self.cuts() else { return Ok(Vec::new()) };

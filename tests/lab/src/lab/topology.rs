@@ -176,7 +176,7 @@ fn ip(args: &[&str], lines: &str) -> Result<()> {
     fed.context("cannot feed `ip -batch`")
 }
 
-fn bridge(link: u8) -> String {
+pub(crate) fn bridge(link: u8) -> String {
     if link == SERVICE { "brs".to_owned() } else { format!("br{link}") }
 }
 
