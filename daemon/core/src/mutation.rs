@@ -189,6 +189,12 @@ pub enum Mutation {
     GuestsUnwatched,
     /// A lost node is fenced within its grace period.
     FencedAtOnce,
+    /// Partitions that can fence each other do so at the same time.
+    FenceTurnSkipped,
+    /// The lower id fences first, whichever node serves.
+    ServingUnranked,
+    /// A change of the order of fencing counts although the other nodes may have missed it.
+    FenceOrderAssumed,
     /// A node without quorum has no grace period.
     StoppedAtOnce,
     /// The first majority after an outage of the whole network does not wait for the other nodes.

@@ -23,8 +23,6 @@ pub(crate) enum StonithVerb {
     List,
     /// Add a fence device.
     ///
-    /// With two nodes, give one node's device a --delay, so that the nodes do not fence each other.
-    ///
     /// Example: ringbeat stonith add ipmi-n1 fence_ipmilan --node n1 ip=192.0.2.11 username=fence
     /// password_script=/etc/ringbeat/ipmi-password lanplus=1
     #[command(visible_alias = "create")]

@@ -8,7 +8,7 @@ use crate::sources::{Finding, Source};
 const FOLDER: &str = "daemon/core/src/failover/";
 const ROLES: [&str; 3] = ["executor", "status", "coordinator"];
 /// The modules that may import all others. Any that is neither here nor a role lies below the roles.
-const ABOVE_ROLES: [&str; 9] = [
+const ABOVE_ROLES: [&str; 10] = [
     "by_hand",
     "desire",
     "gate",
@@ -18,6 +18,7 @@ const ABOVE_ROLES: [&str; 9] = [
     "queries",
     "restart",
     "routing",
+    "serving",
 ];
 
 /// A module's path below the folder.

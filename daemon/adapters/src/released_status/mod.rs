@@ -32,6 +32,7 @@ pub fn read(answer: &DetailedFailoverReport) -> Result<Option<Status>, toml::de:
         if let Some(it) = details.nodes.iter().find(|it| it.name == node.name) {
             (node.left_blocked, node.unreachable_ms) = (it.left_blocked, it.unreachable_ms);
             (node.may_rejoin, node.rejoin_ms) = (it.may_rejoin, it.rejoin_ms);
+            node.fence_turn = it.fence_turn;
         }
     }
     let instances: BTreeMap<_, _> =
@@ -51,6 +52,7 @@ fn node_details(node: &NodeStatus) -> Option<NodeDetails> {
     let mut it = NodeDetails::default();
     (it.left_blocked, it.unreachable_ms) = (node.left_blocked, node.unreachable_ms);
     (it.may_rejoin, it.rejoin_ms) = (node.may_rejoin, node.rejoin_ms);
+    it.fence_turn = node.fence_turn;
     let has_any = it != NodeDetails::default();
     it.name.clone_from(&node.name);
     has_any.then_some(it)

@@ -1,8 +1,8 @@
 //! The checks of the two configurations: whether quorum and fencing prevent split brain.
 
 use ringbeat_config::Config;
+use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
-use ringbeat_core::policy::{Score, Status};
 
 use super::{Finding, Health};
 use crate::edits::effective;
@@ -169,12 +169,7 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
         return Some(Finding::new("fencing", Health::Bad, fault.what, fault.hint.as_str()));
     }
     let bare: Vec<&str> = nodes.filter(|node| desired.fence_levels(node).is_empty()).collect();
-    Some(if bare.is_empty() && config.quorum().two_node && !has_lead(config, desired) {
-        let found =
-            "both nodes are fenced with the same delay, so after a partition they can fence each other";
-        let advice = "give one node's device a delay longer than fencing takes (`ringbeat stonith set NAME --delay 10s`), or add a witness";
-        Finding::new("fencing", Health::Warning, found, advice)
-    } else if bare.is_empty() {
+    Some(if bare.is_empty() {
         Finding::good("fencing", "each node has a fence device")
     } else if desired.cluster.stonith_watchdog_timeout_ms > 0 && config.is_even_pair() {
         let found = format!(
@@ -245,27 +240,6 @@ fn of_suicide(config: &Config, desired: &Desired) -> Option<Finding> {
     Some(Finding::new("suicide", Health::Warning, found, advice))
 }
 
-/// Whether one of two nodes that fence one another has more time for it.
-fn has_lead(config: &Config, desired: &Desired) -> bool {
-    let waits = |node: &str| {
-        let first =
-            desired.fence_levels(node).into_iter().find(|level| !level.is_empty()).unwrap_or_default();
-        let delay_ns = first.iter().fold(0u64, |sum, device| sum.saturating_add(device.delay_ns));
-        // Fence agents can wait by themselves.
-        let devices =
-            desired.fence_devices.iter().filter(|known| first.iter().any(|it| it.name == known.name));
-        let of_agents: Vec<String> =
-            devices.filter_map(|device| device.parameters.get("delay")).map(ToString::to_string).collect();
-        (delay_ns, of_agents)
-    };
-    let all: Vec<_> = config.nodes().iter().map(|node| waits(node.name())).collect();
-    // What has no priority has no weight, and neither has its node.
-    let mut priorities =
-        desired.resources.iter().filter_map(|resource| effective(desired, &resource.name).priority);
-    all.windows(2).any(|pair| pair[0] != pair[1])
-        || desired.cluster.priority_fencing_delay_ms > 0 && priorities.any(|it| it != Score::ZERO)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -323,6 +297,7 @@ mod tests {
         };
         let device = "[[fence_device]]\nname = \"ipmi\"\nagent = \"fence_ipmilan\"\n";
         assert_eq!(find(&three, device).0, Health::Good);
+        assert_eq!(find(&alone, device).0, Health::Good, "two nodes need no delay");
         assert_eq!(find(&three, &format!("{device}parameters.ip = 'bmc'")).0, Health::Bad);
         let unit = "[[resource]]\nname = 'mail'\nkind = 'systemd'\nagent = 'mail.service'\n";
         assert_eq!(find(&three, "[[resource]]\nname = 'ip'\nkind = 'address'").0, Health::Good);
@@ -357,45 +332,5 @@ mod tests {
         assert_eq!(find(watchdog, &both), Some(Health::Good));
         assert_eq!(find_of(2, watchdog, &both), Some(Health::Warning), "never armed, either");
         assert_eq!(find("sysrq = \"/tmp/sysrq\"", suicide), Some(Health::Good));
-    }
-
-    #[test]
-    fn two_nodes_that_can_turn_each_other_off_are_told() {
-        let find = |quorum: &str, desired: &str| {
-            let desired: Desired = toml::from_str(desired).expect("a desired state");
-            of_fencing(&config(quorum, 2), Some(&desired)).expect("a finding")
-        };
-        let devices = |first: &str, second: &str| {
-            format!(
-                "[[fence_device]]\nname = \"a\"\nagent = \"fence_ipmilan\"\nnodes = [\"n1\"]\n{first}\n\
-                 [[fence_device]]\nname = \"b\"\nagent = \"fence_ipmilan\"\nnodes = [\"n2\"]\n{second}\n"
-            )
-        };
-        let web = |priority: u32| {
-            format!(
-                "[[resource]]\nname = \"web\"\nkind = \"service\"\nparameters = {{ command = \"/bin/web\" }}\n\
-                 meta = {{ priority = {priority} }}\n"
-            )
-        };
-        let (plain, weighed) = (devices("", ""), "[cluster]\npriority_fencing_delay_ms = 5000\n");
-        let pair = "[quorum]\ntwo_node = true";
-        for desired in [
-            plain.clone(),
-            devices("delay_ms = 5000", "delay_ms = 5000"),
-            format!("{weighed}{plain}"),
-            format!("{weighed}{plain}{}", web(0)),
-            format!("{plain}{}", web(5)),
-        ] {
-            let finding = find(pair, &desired);
-            assert!(finding.health == Health::Warning && finding.found.contains("each other"), "{finding:?}");
-        }
-        for desired in [
-            devices("delay_ms = 5000", ""),
-            devices("", "parameters = { delay = 5 }"),
-            format!("{weighed}{plain}{}", web(5)),
-        ] {
-            assert_eq!(find(pair, &desired).health, Health::Good, "{desired}");
-        }
-        assert_eq!(find("", &plain).health, Health::Good, "neither of them goes on alone");
     }
 }

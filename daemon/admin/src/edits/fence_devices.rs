@@ -127,7 +127,7 @@ fn pacemaker_option(name: &str) -> EditError {
         "pcmk_host_list" | "pcmk_host_check" => "write --node NODE for each node",
         "pcmk_host_map" => "write --node NODE=PLUG for each node",
         "pcmk_delay_base" | "pcmk_delay_max" => {
-            "write --delay TIME on the device of the node that should survive"
+            "leave it out, and the node that serves survives; or write --delay TIME on the device of the node that should survive"
         }
         "pcmk_reboot_action" => "use `ringbeat property set stonith_action=off`",
         _ if name.ends_with("_timeout") => "use `ringbeat property set stonith_timeout=TIME`",

@@ -23,20 +23,11 @@ pub fn fence_method(desired: &Desired, facts: &StandbyFacts, node: &str) -> Resu
         let tests = facts.device_tests.iter().filter(|((name, tester), _)| name == device && tester != node);
         tests.map(|(_, has_passed)| *has_passed).max() == Some(false)
     };
-    let agent_delay_ms = |name: &str| {
-        let delay =
-            desired.fence_devices.iter().find(|it| it.name == name).and_then(|it| it.parameters.get("delay"));
-        delay.and_then(|it| it.to_string().parse::<u32>().ok()).map_or(0, |seconds| 1000 * u64::from(seconds))
-    };
     let mut why = format!("{node} has no fence device");
     for level in desired.fence_levels(node).iter().filter(|level| !level.is_empty()) {
         match level.iter().find(|device| fails(&device.name)) {
             Some(device) => why = format!("the fence device {} fails its test", device.name),
-            None => {
-                return Ok(FenceMethod::Device(
-                    level.iter().map(|it| it.delay_ns / 1_000_000 + agent_delay_ms(&it.name)).sum(),
-                ));
-            }
+            None => return Ok(FenceMethod::Device(desired.level_delay_ms(level))),
         }
     }
     if desired.cluster.stonith_watchdog_timeout_ms == 0 {

@@ -49,6 +49,9 @@ pub struct NodeDetails {
     pub may_rejoin: bool,
     /// How long that may take, if it is less than usual.
     pub rejoin_ms: Option<u64>,
+    /// Where partitions can fence each other: its place in their order, from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence_turn: Option<u32>,
 }
 
 /// Additions to an instance of the status.

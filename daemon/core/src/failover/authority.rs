@@ -27,6 +27,14 @@ impl NodeContext {
         if self.mutation == Mutation::HeardIgnored { 0 } else { self.authority.heard & !self.view.members }
     }
 
+    /// Whether both sides of a partition would fence the other.
+    pub(super) fn has_mutual_fencing(&self) -> bool {
+        self.catalogue.as_ref().map(|known| &known.desired.cluster).is_some_and(|cluster| {
+            cluster.stonith_enabled
+                && (self.config.is_two_node || cluster.no_quorum_policy == NoQuorumPolicy::Ignore)
+        })
+    }
+
     /// Whether the view has quorum, or needs none, and still must not place anything.
     pub(super) fn is_frozen(&self) -> bool {
         let Some(cluster) = self.catalogue.as_ref().map(|it| &it.desired.cluster) else { return false };

@@ -35,6 +35,8 @@ pub struct Config {
     pub actions_max: u32,
     /// See [`Rule::is_pair`](crate::quorum::Rule::is_pair). The same on all nodes that share views.
     pub is_pair: bool,
+    /// `two_node` is set, so both sides of a partition have quorum.
+    pub is_two_node: bool,
     /// On a witness: beyond so many records, attributes and open orders of all nodes it forgets them, and tells the others that it has;
     /// [`WITNESS_ENTRIES_MAX`](crate::limits::WITNESS_ENTRIES_MAX). None on all who may have to plan.
     pub entries_max: Option<usize>,
@@ -62,6 +64,8 @@ pub enum Input {
         peers: BTreeMap<u8, Peer>,
         /// As in [`Config`].
         is_pair: bool,
+        /// As in [`Config`].
+        is_two_node: bool,
     },
     /// The ring has a regular configuration.
     Regular {

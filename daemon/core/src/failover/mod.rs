@@ -56,6 +56,7 @@
 //! | `desire` | what does this node make of a new desired state, or of one that it cannot read, as a new witness cannot? |
 //! | `gate` | may what runs here be reached? |
 //! | `primary` | may another primary have been promoted while this node was away? |
+//! | `serving` | should this node be spared if two partitions fence each other? |
 //! | `instance_state` | may an instance's agent change attributes, and which instances do agents see? |
 //! | `by_hand` | which requests has the ring yet to deliver? |
 //! | `queries` | what may the controller read? |
@@ -97,6 +98,7 @@ mod primary;
 mod queries;
 mod restart;
 mod routing;
+mod serving;
 mod start_note;
 mod status;
 #[cfg(test)]

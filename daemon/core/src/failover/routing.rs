@@ -14,6 +14,7 @@ use super::message::{Fact, Message};
 use super::news::News;
 use super::primary;
 use super::queries::Member;
+use super::serving;
 use super::status::{StatusEvent, StatusInput, StatusSource};
 use crate::mutation::Mutation;
 
@@ -32,7 +33,9 @@ impl Failover {
             }
             Input::Quorum { quorate } => return self.set_quorum(quorate),
             Input::Speak { protocol } => return self.set_protocol(protocol),
-            Input::Nodes { peers, is_pair } => return self.set_nodes(peers, is_pair),
+            Input::Nodes { peers, is_pair, is_two_node } => {
+                return self.set_nodes(peers, is_pair, is_two_node);
+            }
             Input::Authority(authority) => return self.set_authority(authority),
             Input::Desired { version, value } => return self.desire(version, value),
             Input::Unread { version, value, last } => return self.misread(version, value, last),
@@ -202,6 +205,9 @@ impl Failover {
         for input in primary::review(self.member()) {
             self.feed_executor(input);
         }
+        if let Some(change) = serving::signal_change(self.member()) {
+            self.feed_executor(ExecutorInput::Signal(change));
+        }
         let Self { context, executor, status, coordinator, by_hand, gate, outputs, now_ns, .. } = self;
         status.settle(context, *now_ns);
         executor.settle(context);
@@ -260,9 +266,10 @@ impl Failover {
         }
     }
 
-    fn set_nodes(&mut self, peers: BTreeMap<u8, Peer>, is_pair: bool) {
+    fn set_nodes(&mut self, peers: BTreeMap<u8, Peer>, is_pair: bool, is_two_node: bool) {
         self.context.config.peers = peers;
         self.context.config.is_pair = is_pair;
+        self.context.config.is_two_node = is_two_node;
         self.context.catalogue_anew();
         self.feed_status(StatusInput::NodesChanged);
         self.feed_coordinator(CoordinatorInput::ContextChanged(News::Fact));

@@ -113,8 +113,14 @@ impl Cluster {
         let peer = |slot: u8| Peer { name: format!("n{slot}"), votes: 1, is_witness: bound(slot).is_some() };
         let peers: BTreeMap<u8, Peer> =
             (0..self.machines.len() as u8).map(|slot| (slot, peer(slot))).collect();
-        let config =
-            Config { own: slot, peers, actions_max: 8, is_pair: self.is_pair, entries_max: bound(slot) };
+        let config = Config {
+            own: slot,
+            peers,
+            actions_max: 8,
+            is_pair: self.is_pair,
+            is_two_node: false,
+            entries_max: bound(slot),
+        };
         self.machines[usize::from(slot)] = Some(Failover::new(config));
         self.feed(slot, Input::Calendar { now: Moment(1_797_499_800) });
     }

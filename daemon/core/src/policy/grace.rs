@@ -191,7 +191,12 @@ impl Board<'_> {
             Some(OnFail::Fence) => 0,
             _ => delays.get(&resource).copied().unwrap_or(grace_ms),
         });
-        own.chain(is_unknown.then_some(grace_ms.max(boot_ms))).min().unwrap_or(grace_ms)
+        let due_ms = own.chain(is_unknown.then_some(grace_ms.max(boot_ms))).min().unwrap_or(grace_ms);
+        match self.turn_wait_ms() {
+            0 => due_ms,
+            // The side with the first turn may wait for the whole grace period.
+            wait_ms => due_ms.max(grace_ms).saturating_add(wait_ms),
+        }
     }
 
     /// The same for a member that has no quorum. A node that is shutting down does not wait.

@@ -1,26 +1,75 @@
-//! Who should win if two halves of a cluster fence each other: the half whose nodes run what matters more.
+//! Which partition survives if several fence each other.
 //!
-//! A node is worth the priorities of what runs there, and one more for each promoted copy that has one. A lost node
-//! that is worth the most gets a delay before it is fenced, so that it can be the one that fences; but only if this
-//! half is no majority (else the other half cannot fence at all), and if nodes differ. The rule is Pacemaker's
-//! (`priority-fencing-delay`). Deliberately not here: the delay itself, which is the fencing machine's.
+//! * Devices with different delays decide that by themselves.
+//! * With `priority_fencing_delay_ms`, a node is worth the priorities of what runs there, and one more for each promoted copy that has
+//!   one. A lost node that is worth the most gets that delay before it is fenced, so that it can be the one that fences; but only if
+//!   this half is no majority, and if nodes differ. The rule is Pacemaker's, and the delay is the fencing machine's.
+//! * Otherwise a partition without a majority waits for its [turn](super::status::NodeStatus::fence_turn), after the grace period.
+//!
+//! DEVIATION from Pacemaker, which has no turns, and lets two nodes power each other off unless a delay is configured.
 
 use super::board::{Board, HostId, Shape};
-use super::desired::Role;
+use super::desired::{Desired, Role};
 use super::score::Score;
+use super::status::{NodeState, Status};
+
+/// The time that a partition has to fence the others, in ms, unless `priority_fencing_delay_ms` is set. IPMI needs a few seconds.
+pub const FENCE_TURN_MS: u64 = 10_000;
+/// The rule of priorities takes so many turns: at once, and after the delay.
+const PRIORITY_TURNS: u32 = 2;
+
+/// An upper bound of the members' wait for their turn, in ms.
+pub(crate) fn longest_turn_wait_ms(desired: &Desired, status: &Status) -> u64 {
+    first_turn(status).map_or(0, |turn| wait_ms(desired, turn.saturating_add(PRIORITY_TURNS)))
+}
+
+/// None if the members wait for no turn.
+fn first_turn(status: &Status) -> Option<u32> {
+    let members = status.nodes.iter().filter(|node| node.state == NodeState::Online);
+    // A member that has been released for its shutdown is not online. It has nothing to defend, and goes after all late turns.
+    let last = status.nodes.iter().filter_map(|node| node.fence_turn).max();
+    let last = last.map(|turn| turn + 1 + status.nodes.len() as u32);
+    members.filter_map(|node| node.fence_turn).min().or(last).filter(|_| !status.majority)
+}
+
+fn wait_ms(desired: &Desired, turn: u32) -> u64 {
+    let configured_ms = desired.cluster.priority_fencing_delay_ms;
+    if configured_ms == 0 { FENCE_TURN_MS } else { configured_ms }.saturating_mul(turn.into())
+}
 
 impl Board<'_> {
     pub(super) fn is_preferred(&self, host: HostId) -> bool {
         let here = (0..self.hosts.len()).filter(|host| self.is_here(*host)).count();
-        if self.desired.cluster.priority_fencing_delay_ms == 0
-            || self.is_here(host)
-            || 2 * here > self.hosts.len()
-        {
-            return false;
+        !self.is_here(host)
+            && 2 * here <= self.hosts.len()
+            && self.top_worth().is_some_and(|most| most == self.worth(host))
+    }
+
+    /// How long the members leave the lost nodes to fence them first, in ms.
+    pub(super) fn turn_wait_ms(&self) -> u64 {
+        let Some(turn) = first_turn(self.status) else { return 0 };
+        let delays: Vec<Option<u64>> =
+            self.hosts.iter().map(|host| self.desired.fence_delay_ms(host.name)).collect();
+        // A node without a device cannot be fenced, and has no race to lose.
+        let members: Vec<HostId> = (0..delays.len()).filter(|host| self.is_here(*host)).collect();
+        let is_exposed = members.is_empty() || members.iter().any(|host| delays[*host].is_some());
+        let has_head_start = delays.iter().flatten().min() != delays.iter().flatten().max();
+        if !is_exposed || has_head_start || self.top_worth().is_some() {
+            return 0;
+        }
+        // During a move the other side may find the priorities different, and go by them.
+        let has_priorities = self.desired.cluster.priority_fencing_delay_ms != 0
+            && self.units.iter().any(|unit| unit.priority != Score::ZERO);
+        wait_ms(self.desired, turn.saturating_add(if has_priorities { PRIORITY_TURNS } else { 0 }))
+    }
+
+    /// The highest worth of a node, if priorities count and the nodes differ.
+    fn top_worth(&self) -> Option<i64> {
+        if self.desired.cluster.priority_fencing_delay_ms == 0 {
+            return None;
         }
         let worth: Vec<i64> = (0..self.hosts.len()).map(|host| self.worth(host)).collect();
-        let (most, least) = (worth.iter().max(), worth.iter().min());
-        most != least && Some(&worth[host]) == most
+        worth.iter().max().copied().filter(|most| worth.iter().any(|other| other != most))
     }
 
     fn worth(&self, host: HostId) -> i64 {

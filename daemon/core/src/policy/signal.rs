@@ -45,6 +45,8 @@ pub enum NodeSignal {
     ClusterStopped,
     /// The node hears these peers outside the view in a graceful restart.
     RestartingPeers { slots: u64 },
+    /// Whether the node runs a primary, or a resource that runs on only one node. It decides which partition fences first.
+    Serving { is_serving: bool },
     /// The node's part in the silence with this operation id.
     Silence { id: u64, stage: SilenceStage },
     /// This daemon has seen the node in this slot as the primary of a lease-protected resource, and no other promotion since.
@@ -170,6 +172,7 @@ pub enum SignalKind {
     Operation,
     ClusterStopped,
     RestartingPeers,
+    Serving,
     Silence,
     Primary,
     Promoted,
@@ -202,7 +205,7 @@ pub enum SignalChange {
 }
 
 impl SignalKind {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Gateways,
         Self::Claimed,
         Self::Claiming,
@@ -213,6 +216,7 @@ impl SignalKind {
         Self::Operation,
         Self::ClusterStopped,
         Self::RestartingPeers,
+        Self::Serving,
         Self::Silence,
         Self::Primary,
         Self::Promoted,
@@ -228,6 +232,7 @@ impl SignalKind {
             | Self::DrillScripts
             | Self::ClusterStopped
             | Self::RestartingPeers
+            | Self::Serving
             | Self::Silence => attribute == kind.prefix(),
             _ => attribute.starts_with(kind.prefix()),
         })
@@ -245,6 +250,7 @@ impl SignalKind {
             | Self::ClusterStopped
             | Self::RestartingPeers
             | Self::FaultyPort
+            | Self::Serving
             | Self::Silence => SignalLifetime::GracefulRestart,
             Self::LateMaster | Self::Operation | Self::Promoted | Self::StartScore => {
                 SignalLifetime::Resources
@@ -275,6 +281,7 @@ impl SignalKind {
             Self::Operation => "#operation-",
             Self::ClusterStopped => "#cluster-stopped",
             Self::RestartingPeers => "#restarting-peers",
+            Self::Serving => "#serving",
             Self::Silence => "#silence",
             Self::Primary => "#primary-",
             Self::Promoted => "#promoted-",
@@ -314,6 +321,7 @@ impl NodeSignal {
             Self::RestartingPeers { slots } => {
                 return (SignalKind::RestartingPeers.name(), slots.to_string());
             }
+            Self::Serving { is_serving } => (SignalKind::Serving.name(), if *is_serving { "1" } else { "0" }),
             Self::Silence { id, stage } => {
                 return (SignalKind::Silence.name(), format!("{}-{id}", stage.word()));
             }
@@ -360,6 +368,7 @@ impl NodeSignal {
             (SignalKind::DrillScripts, _) => Self::DrillScripts(DrillScripts::Running),
             (SignalKind::ClusterStopped, _) => Self::ClusterStopped,
             (SignalKind::RestartingPeers, _) => Self::RestartingPeers { slots: value.parse().ok()? },
+            (SignalKind::Serving, _) => Self::Serving { is_serving: value == "1" },
             (SignalKind::Silence, _) => {
                 let (word, id) = value.split_once('-')?;
                 let stage: SilenceStage = SilenceStage::ALL.into_iter().find(|stage| stage.word() == word)?;

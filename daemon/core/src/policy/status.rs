@@ -101,6 +101,9 @@ pub struct NodeStatus {
     /// How long that may take, in ms, if it is not the usual time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin_ms: Option<u64>,
+    /// Where partitions can fence each other: one without a majority waits for the first turn of its members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence_turn: Option<u32>,
     /// Whatever is not in [`Status::instances`] is known not to run there. False: it has to be looked for.
     #[serde(default = "yes")]
     pub probed: bool,
@@ -138,6 +141,7 @@ impl NodeStatus {
             unreachable_ms: None,
             may_rejoin: false,
             rejoin_ms: None,
+            fence_turn: None,
             probed: true,
             silent: false,
             notes: BTreeMap::new(),

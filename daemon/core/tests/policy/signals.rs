@@ -24,6 +24,8 @@ fn each_signal_is_the_attribute_of_release_0_4_0() {
         ),
         (NodeSignal::LateMaster { resource: resource() }, "#late-master-web-ip", "1"),
         (NodeSignal::ClusterStopped, "#cluster-stopped", "1"),
+        (NodeSignal::Serving { is_serving: false }, "#serving", "0"),
+        (NodeSignal::Serving { is_serving: true }, "#serving", "1"),
         (NodeSignal::RestartingPeers { slots: 5 }, "#restarting-peers", "5"),
         (NodeSignal::DrillScripts(DrillScripts::Running), "#drill-scripts", "running"),
         (NodeSignal::DrillScripts(DrillScripts::Failed), "#drill-scripts", "failed"),

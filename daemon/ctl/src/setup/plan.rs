@@ -232,7 +232,7 @@ fn notes(nodes: usize, links: usize, two_node: bool) -> Vec<&'static str> {
     let notes = [
         (nodes == 1, "a cluster of one node cannot fail over"),
         (two_node && links == 1, "only one link: if that network fails, a node is fenced"),
-        (two_node, "add a fence device for each node with `ringbeat stonith add`, one of them with --delay"),
+        (two_node, "add a fence device for each node with `ringbeat stonith add`"),
         (
             nodes > 1 && links == 1 && !two_node,
             "only one link: if that network fails, the cluster loses quorum",

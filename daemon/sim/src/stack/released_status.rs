@@ -129,11 +129,11 @@ fn every_release_parses_the_status_under_faults() {
                 .unwrap_or_else(|error| panic!("{release}: {error}"));
             refusing.extend(parse(&internal).is_err().then_some(release));
         }
-        // A reader that does not know `status_details` misses only `rejoin_ms`.
+        // A reader that does not know `status_details` misses only `rejoin_ms` and `fence_turn`.
         let text = answer.report.status.as_ref().unwrap();
         let mut expected = status.clone();
         for node in &mut expected.nodes {
-            node.rejoin_ms = None;
+            (node.rejoin_ms, node.fence_turn) = (None, None);
         }
         assert_eq!(toml::from_str::<Status>(text).unwrap(), expected);
         if answer.status_details == StatusDetails::default() {

@@ -73,6 +73,7 @@ impl Node {
             peers: (0..NODES).map(peer).collect(),
             actions_max: 8,
             is_pair: false,
+            is_two_node: false,
             entries_max: None,
         };
         let mut node = Self {

@@ -134,7 +134,9 @@ impl Executor {
     }
 
     pub(super) fn store_attribute(&mut self, name: &str, value: Option<String>) {
-        self.change_attribute(name, value, false);
+        // A node acts on the order of fencing only if all members have what that order rests on.
+        let safe = SignalKind::of(name) == Some(SignalKind::Serving);
+        self.change_attribute(name, value, safe);
     }
 
     fn change_attribute(&mut self, name: &str, value: Option<String>, safe: bool) {

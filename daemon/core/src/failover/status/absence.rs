@@ -16,7 +16,7 @@ use crate::failover::message::{Fact, GRACE, Reading};
 use crate::mutation::Mutation;
 use crate::policy::desired::{NoQuorumPolicy, Properties};
 use crate::policy::status::{NodeState, Status};
-use crate::policy::{BOOT_WAIT_MS, REJOIN_MS};
+use crate::policy::{BOOT_WAIT_MS, REJOIN_MS, longest_turn_wait_ms};
 
 const MS: u64 = 1_000_000;
 /// A node that is lost again within this time of its return is flapping, and its absences add up. In ns.
@@ -242,6 +242,10 @@ impl Absences {
     ) {
         let (all, may_act) = (self, self.state.1);
         let spare_ns = catalogue.desired.cluster.grace_period_ms.saturating_mul((FLAPPING_PERIODS - 1) * MS);
+        let longest_ms = catalogue
+            .desired
+            .longest_delay_ms()
+            .saturating_add(longest_turn_wait_ms(&catalogue.desired, status));
         for (slot, peer) in &context.config.peers {
             let Some(node) = status.nodes.iter_mut().find(|node| node.name == peer.name) else { continue };
             let lost = all.peers.get(slot).filter(|_| may_act && !context.view.has(*slot));
@@ -263,7 +267,7 @@ impl Absences {
             {
                 (node.unreachable_ms, node.may_rejoin, node.rejoin_ms) =
                     (Some(elapsed_ms), true, Some(BOOT_WAIT_MS));
-            } else if elapsed_ms < catalogue.desired.longest_delay_ms() {
+            } else if elapsed_ms < longest_ms {
                 node.unreachable_ms = Some(elapsed_ms);
                 node.may_rejoin = lost.is_some_and(|clock| clock.may_rejoin);
                 let rejoin_ms = REJOIN_LEASES * u64::from(context.view.lease_us()) / 1000

@@ -33,6 +33,7 @@ use crate::failover::news::News;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Losses, Moment, Role};
 use crate::policy::plan::Task;
+use crate::policy::signal::SignalKind;
 use crate::policy::status::Lock;
 
 mod absent;
@@ -361,10 +362,14 @@ impl Book {
         let Some(node) = self.page(from) else { return News::Nothing };
         // It may not have heard yet that it may go.
         let is_released = traits.is_released || node.standing.traits.is_released;
-        let before = std::mem::replace(&mut node.standing.traits, Traits { is_released, ..traits });
+        let mut before = std::mem::replace(&mut node.standing.traits, Traits { is_released, ..traits });
         let now = &node.standing.traits;
         let is_silent = before.is_silent || now.is_silent;
-        let now = Traits { is_silent, is_armed: before.is_armed, ..now.clone() };
+        let mut now = Traits { is_silent, is_armed: before.is_armed, ..now.clone() };
+        // This signal changes in the middle of every move, and no plan depends on it while all nodes are members.
+        for traits in [&mut before, &mut now] {
+            traits.attributes.remove(SignalKind::Serving.prefix());
+        }
         if before == now {
             News::Nothing
         } else if before == (Traits { attributes: before.attributes.clone(), ..now }) {

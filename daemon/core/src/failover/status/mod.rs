@@ -12,6 +12,7 @@
 //! | `delivery` | the effect of each message |
 //! | `book`, `calls` | nodes and their resources; actions that have overtaken an update |
 //! | `absence`, `watchdog` | how long a node has been unreachable; when its watchdog has reset it |
+//! | `fence_order` | which partition fences first |
 //! | `memory` | fail counts and fencing history that outlast all nodes |
 //! | `standby`, `migration` | the standby plan; live migrations |
 //! | `protection`, `agent_changes`, `ungated`, `scores` | additions to the planner's input |
@@ -23,6 +24,7 @@ mod agent_changes;
 mod book;
 mod calls;
 mod delivery;
+mod fence_order;
 mod interface;
 mod journal;
 mod memory;
@@ -43,6 +45,7 @@ use self::absence::Absences;
 use self::agent_changes::AgentChanges;
 use self::book::Book;
 pub(super) use self::book::stale::RoutineUpdate;
+use self::fence_order::FenceOrder;
 pub(super) use self::interface::{ResourceChange, StatusEvent, StatusInput};
 use self::journal::Journal;
 use self::memory::Past;
@@ -67,6 +70,7 @@ pub(crate) struct ClusterStatus {
     faults: BTreeMap<u8, String>,
     absences: Absences,
     absent: AbsenceReport,
+    fence_order: FenceOrder,
     watch: Watch,
     protection: ProtectionChanges,
     agent_changes: AgentChanges,
@@ -83,6 +87,7 @@ impl ClusterStatus {
             faults: BTreeMap::new(),
             absences: Absences::default(),
             absent: AbsenceReport::default(),
+            fence_order: FenceOrder::default(),
             watch: Watch::default(),
             protection: ProtectionChanges::default(),
             agent_changes: AgentChanges::default(),
@@ -130,6 +135,7 @@ impl ClusterStatus {
     /// To be called after each input of the machine.
     pub(super) fn settle(&mut self, context: &NodeContext, now_ns: u64) {
         self.absences.track_absences(context, now_ns);
+        self.fence_order.follow(context, &self.book);
         // A witness keeps nothing that grows with resources times nodes.
         if let Some(entries_max) = context.config.entries_max {
             self.book.bound(entries_max);

@@ -77,6 +77,8 @@ impl ClusterStatus {
             // From the store and the state directory. The other members have what is not written yet.
             past: _,
             absent: _,
+            // The ring may have taken a change of it that this machine has not got any more.
+            fence_order: _,
             // The wait for a watchdog begins anew, with the timeouts that the members report.
             watch: _,
             // The next start of a resource is logged without its former node.

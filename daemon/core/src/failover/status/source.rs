@@ -65,6 +65,7 @@ impl<'a> StatusSource<'a> {
             }
         }
         add_permanent_scores(&catalogue.desired, &mut status);
+        self.status.fence_order.add_turns(context, &mut status);
         self.status.absences.add_absences(context, book, &mut status, catalogue, now_ns);
         Some(status)
     }

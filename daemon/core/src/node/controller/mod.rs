@@ -152,11 +152,11 @@ impl Controller {
     /// A controller that knows no view yet.
     pub fn new(config: Config, mutation: Mutation) -> Self {
         let Config { own, actions_max, witness_entries_max: entries_max, .. } = config;
-        let (names, peers, is_pair) =
-            (config.roster.names(), config.roster.peers.clone(), config.roster.is_pair);
+        let names = config.roster.names();
+        let Roster { peers, is_pair, is_two_node } = config.roster.clone();
         Self {
             machine: Failover::mutated(
-                failover::Config { own, peers, actions_max, entries_max, is_pair },
+                failover::Config { own, peers, actions_max, entries_max, is_pair, is_two_node },
                 mutation,
             ),
             actions: Actions::default(),

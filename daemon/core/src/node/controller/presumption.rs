@@ -65,7 +65,7 @@ impl Presumption {
     }
 
     /// The messages for the supervisor, once after each change.
-    pub(super) fn changes(&mut self, member: Member<'_>, awaits_peer: bool) -> [Option<ToSupervisor>; 3] {
+    pub(super) fn changes(&mut self, member: Member<'_>, awaits_peer: bool) -> [Option<ToSupervisor>; 4] {
         let may = self.is_availability_first
             && (!awaits_peer || self.may_presume)
             && self.gateways.as_ref().is_none_or(|it| it.is_reached);

@@ -42,7 +42,8 @@ impl Controller {
         let Some((_, roster)) = self.config.next.take_if(|(id, _)| view.config() == *id) else { return };
         self.nodes.names = roster.names();
         self.devices.set_nodes(self.nodes.names.clone());
-        let nodes = Input::Nodes { peers: roster.peers.clone(), is_pair: roster.is_pair };
+        let Roster { peers, is_pair, is_two_node } = roster.clone();
+        let nodes = Input::Nodes { peers, is_pair, is_two_node };
         self.config.roster = roster;
         if let Some(desired) = &self.desired {
             self.presumption.configure(&desired.cluster, self.config.roster.is_two_node);

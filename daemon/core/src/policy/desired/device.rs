@@ -104,6 +104,21 @@ impl Desired {
             && self.cluster.stonith_timeout_ms == other.cluster.stonith_timeout_ms
     }
 
+    /// How long the devices of a level and their agents wait before they act, in ms.
+    pub fn level_delay_ms(&self, level: &[Device]) -> u64 {
+        let devices =
+            self.fence_devices.iter().filter(|device| level.iter().any(|it| it.name == device.name));
+        devices.fold(0, |sum, device| {
+            let agent_s = device.parameters.get("delay").and_then(|it| it.to_string().parse::<u32>().ok());
+            sum.saturating_add(device.delay_ms).saturating_add(1000 * u64::from(agent_s.unwrap_or(0)))
+        })
+    }
+
+    /// The same of a node's first level; none if it has no device.
+    pub fn fence_delay_ms(&self, node: &str) -> Option<u64> {
+        self.fence_levels(node).iter().find(|level| !level.is_empty()).map(|level| self.level_delay_ms(level))
+    }
+
     /// The levels by which a node is fenced; none: it cannot be.
     pub fn fence_levels(&self, node: &str) -> Vec<Level> {
         let named = |name: &String| self.fence_devices.iter().find(|device| device.name == *name);

@@ -95,6 +95,7 @@ impl Book {
                 unreachable_ms: None,
                 may_rejoin: false,
                 rejoin_ms: None,
+                fence_turn: None,
                 probed: (is_searched || has_left_probed)
                     && !node.records.iter().any(|(key, record)| is_unknown(key, record)),
                 silent: traits.is_silent && state == NodeState::Online,
