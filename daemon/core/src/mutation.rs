@@ -195,6 +195,8 @@ pub enum Mutation {
     ServingUnranked,
     /// A change of the order of fencing counts although the other nodes may have missed it.
     FenceOrderAssumed,
+    /// A node that was never seen is fenced although no action waits for that.
+    UnseenAlwaysFenced,
     /// A node without quorum has no grace period.
     StoppedAtOnce,
     /// The first majority after an outage of the whole network does not wait for the other nodes.

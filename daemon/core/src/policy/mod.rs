@@ -19,6 +19,7 @@
 //! | `migration` | how far has a live migration come? |
 //! | `steps`, `notice`, `graph` | what is done, and in which order? |
 //! | `preference` | who should win if two halves fence each other? |
+//! | `startup_fencing` | does a node that was never seen have to be fenced? |
 //! | `explain` | why? |
 //!
 //! The same input gives the same plan. Planning again after a plan was carried out gives nothing to do.
@@ -56,6 +57,7 @@ pub mod scene;
 pub mod score;
 mod shut_gate;
 pub mod signal;
+mod startup_fencing;
 pub mod status;
 mod steps;
 mod ties;
@@ -95,7 +97,10 @@ pub fn plan_with(
 ) -> Plan {
     let desired = &*utilization::effective(desired, status);
     let (mut board, turns, courses, failbacks) = place(desired, status, is_due, mutation);
-    let (steps, broken) = Drawing::new(&board, &courses).finish(&turns);
+    let (mut steps, mut broken) = Drawing::new(&board, &courses).finish(&turns);
+    if board.spare_unseen(&steps) {
+        (steps, broken) = Drawing::new(&board, &courses).finish(&turns);
+    }
     for constraint in broken {
         let name = desired.orders.get(constraint).map(|order| order.name.as_str());
         let name = name.map_or("the order of a group".to_string(), |name| format!("order {name}"));
