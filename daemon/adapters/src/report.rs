@@ -228,7 +228,7 @@ fn claim_errors(status: &Status) -> impl Iterator<Item = ((String, String), Stri
 }
 
 fn told(fencing: Fencing) -> FencingReport {
-    let Fencing { id, node, by, time_ms, is_dead, why, how } = fencing;
+    let Fencing { id, node, by, time_ms, is_dead, why, how, .. } = fencing;
     let outcome = if is_dead { FencingOutcome::Done } else { FencingOutcome::Failed };
     FencingReport { id, node, by, reason: why, time_ms, outcome: outcome.to_string(), text: how }
 }

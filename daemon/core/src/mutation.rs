@@ -197,6 +197,10 @@ pub enum Mutation {
     FenceOrderAssumed,
     /// A node that was never seen is fenced although no action waits for that.
     UnseenAlwaysFenced,
+    /// A node is rebooted however often the same resource has it fenced.
+    FencedAgain,
+    /// A resource that fails again on a fenced node is restarted where it is healthy.
+    RelapseRestarts,
     /// A node without quorum has no grace period.
     StoppedAtOnce,
     /// The first majority after an outage of the whole network does not wait for the other nodes.

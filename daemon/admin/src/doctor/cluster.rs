@@ -155,6 +155,10 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Opti
         "failover_not_ready" | "fence_device_failed" if snapshot.failover.known => return None,
         "fence_device_failed" => ("fence devices", "check the device, its address and its credentials"),
         "failover_not_ready" => ("readiness", "run `ringbeat doctor` on a node that runs resources"),
+        "node_kept_off" => (
+            "nodes",
+            "after the repair, run `ringbeat resource cleanup` and `ringbeat node unmaintenance NODE`",
+        ),
         "node_unreported" => ("nodes", "run doctor again"),
         "start_blocked" => ("resources", "remove that cause before you clean up"),
         "node_cut_off" => {

@@ -152,7 +152,8 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         let was_fenced = failover.fencings.iter().any(|fencing| {
             fencing.node == node.name
                 && FencingOutcome::of(&fencing.outcome) == FencingOutcome::Done
-                && fencing.time_ms >= joined_ms
+                // The time of a fencing can be up to a second early.
+                && fencing.time_ms + 1000 >= joined_ms
         });
         if node.state == MemberState::Offline && peer != Some(PeerState::Left) && was_fenced {
             node.state = MemberState::Fenced;
@@ -177,7 +178,7 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
     };
     (details.operations, details.hooks) = (operations, hooks);
     details.restarts.clone_from(&facts.restarts);
-    snapshot.problems = problems::find(&snapshot, &details, &facts, desired.cluster.stop_all_resources);
+    snapshot.problems = problems::find(&snapshot, &details, &facts, desired);
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);
     (snapshot, details)
 }

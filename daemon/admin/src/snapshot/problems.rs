@@ -8,6 +8,7 @@ use ringbeat_control::{
     ClientNetworkState, ClusterSnapshot, DaemonState, EdgeState, HealthLevel, InstanceState, LinkState,
     MemberState, NodeSnapshot, Problem, ResourceSnapshot,
 };
+use ringbeat_core::policy::desired::Desired;
 
 use super::SnapshotDetails;
 use crate::readiness::{LossForecast, StandbyFacts};
@@ -49,12 +50,12 @@ pub(super) fn find(
     snapshot: &ClusterSnapshot,
     details: &SnapshotDetails,
     facts: &StandbyFacts,
-    is_stopped: bool,
+    desired: &Desired,
 ) -> Vec<Problem> {
     let mut list = ProblemList::default();
     cluster(snapshot, &mut list);
     details.operations.iter().for_each(|it| list.add(Warning, "operation_pending", it.line()));
-    if is_stopped {
+    if desired.cluster.stop_all_resources {
         let mut kinds = details.operations.iter().map(|it| it.kind);
         let is_operation =
             kinds.any(|it| matches!(it, OperationKind::StopCluster | OperationKind::StartCluster));
@@ -63,6 +64,7 @@ pub(super) fn find(
     }
     client_networks(snapshot, &mut list);
     nodes(snapshot, &mut list);
+    kept_off(snapshot, desired, &mut list);
     former_engines(facts, &mut list);
     let full: Vec<String> = facts.full_disks.iter().map(|(node, path)| format!("{node} ({path})")).collect();
     list.add_all(Warning, "disk_full", "disk full", full.iter());
@@ -188,6 +190,20 @@ fn nodes(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     add("node_outdated", "node cannot read the cluster configuration", &|node| node.outdated);
     if snapshot.configuration.maintenance_mode != Some(true) {
         add("node_maintenance", "node in maintenance mode", &|node| node.maintenance);
+    }
+}
+
+/// Without maintenance, such a node would lose power again before it can be repaired.
+fn kept_off(snapshot: &ClusterSnapshot, desired: &Desired, list: &mut ProblemList) {
+    for NodeSnapshot { name, .. } in snapshot.nodes.iter().filter(|node| node.state == MemberState::Fenced) {
+        if let Some(fencing) = desired.notes.memory.last_fencing(name).filter(|fencing| fencing.stays_off) {
+            let text = format!(
+                "{name} stays off: {}. To repair it, run `ringbeat node maintenance {name}`, and then \
+                 `ringbeat fence {name} --on --reason TEXT`",
+                fencing.why
+            );
+            list.add(Warning, "node_kept_off", text);
+        }
     }
 }
 

@@ -155,6 +155,7 @@ fn order_fencing(context: &NodeContext, outputs: &mut OutputQueue, slot: u8, rea
         after: Vec::new(),
         meta: BTreeMap::new(),
         is_preferred: false,
+        stays_off: false,
         is_final_probe: false,
         version: context.catalogue.as_ref().map(|catalogue| catalogue.version).unwrap_or_default(),
         address: None,

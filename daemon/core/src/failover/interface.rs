@@ -327,6 +327,8 @@ pub enum Output {
         slot: u8,
         /// It may be fencing too, and has more to lose: it gets `priority_fencing_delay_ms` for a start.
         is_preferred: bool,
+        /// It is not powered on again, whatever `stonith_action` says.
+        stays_off: bool,
         /// Why.
         reason: String,
     },

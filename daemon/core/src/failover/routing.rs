@@ -156,6 +156,7 @@ impl Failover {
                 self.outputs.push(Output::Fence {
                     slot: self.context.config.own,
                     is_preferred: false,
+                    stays_off: false,
                     reason,
                 });
             }
@@ -178,12 +179,12 @@ impl Failover {
                 ExecutorOutput::Send { message, safe } => outputs.send(context, message, safe),
                 ExecutorOutput::Act(act) => outputs.push(Output::Act(act)),
                 ExecutorOutput::Cancel { id } => outputs.push(Output::Cancel { id }),
-                ExecutorOutput::Fence { slot, is_preferred, reason } => {
+                ExecutorOutput::Fence { slot, is_preferred, stays_off, reason } => {
                     let is_armed_self: bool = slot == context.config.own && executor.traits().is_armed;
                     if is_armed_self && source.is_left_to_watchdog(slot) {
                         outputs.push(Output::Starve { reason });
                     } else {
-                        outputs.push(Output::Fence { slot, is_preferred, reason });
+                        outputs.push(Output::Fence { slot, is_preferred, stays_off, reason });
                     }
                 }
                 ExecutorOutput::Prepare(starts) => {

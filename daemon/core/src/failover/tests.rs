@@ -674,6 +674,7 @@ fn orders_are_cut_where_nothing_waits_on_its_node() {
         after,
         meta: BTreeMap::new(),
         is_preferred: false,
+        stays_off: false,
         is_final_probe: false,
         version: Version::default(),
         address: None,

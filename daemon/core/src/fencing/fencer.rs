@@ -62,6 +62,8 @@ pub struct Fencer {
     vouched: BTreeMap<u8, View>,
     /// What somebody wants to become of nodes, and in which view. Without it the desired state says so.
     wished: BTreeMap<u8, (View, Option<Fate>)>,
+    /// Nodes that their next fencing leaves off.
+    kept_off: BTreeSet<u8>,
     /// Fencings that have not ended, and that somebody has asked for.
     by_hand: BTreeSet<u8>,
     /// When nodes were last spared, in ns.
@@ -82,6 +84,7 @@ impl Fencer {
             begun: BTreeMap::new(),
             vouched: BTreeMap::new(),
             wished: BTreeMap::new(),
+            kept_off: BTreeSet::new(),
             by_hand: BTreeSet::new(),
             spared: BTreeMap::new(),
             confirmed: Vec::new(),
@@ -142,15 +145,21 @@ impl Fencer {
         self.wished.insert(slot, (view, fate));
     }
 
+    /// The next [`Self::fence`] leaves the node off, whatever the desired state says.
+    pub fn keep_off(&mut self, slot: u8) {
+        self.kept_off.insert(slot);
+    }
+
     /// Somebody wants a node to be fenced, in this view; a preferred one gets the priority delay. False: somebody's word is
     /// enough.
     pub fn fence(&mut self, slot: u8, view: View, is_preferred: bool, now_ns: u64) -> bool {
         let wished = self.wished.remove(&slot);
         self.by_hand.extend(wished.map(|_| slot));
+        let stays_off = self.kept_off.remove(&slot);
         let fate = match (wished, self.desired.cluster.stonith_action) {
             (Some((wished_in, Some(fate))), _) if wished_in == view => fate,
-            (_, FenceAction::Reboot) => Fate::Reboot,
-            (_, FenceAction::Off) => Fate::Off,
+            (_, FenceAction::Reboot) if !stays_off => Fate::Reboot,
+            _ => Fate::Off,
         };
         // One that is under way may have done its work before the node came back.
         self.begun.entry(slot).or_insert(view);

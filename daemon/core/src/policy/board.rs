@@ -186,6 +186,8 @@ pub(super) struct Unit {
     pub(super) bound_for: Option<HostId>,
     /// A migration has left something of it on this host, which a stop clears away.
     pub(super) remnant: Option<HostId>,
+    /// It has failed again on this host after a fencing, and is healthy on another one.
+    pub(super) relapsed: Option<HostId>,
     /// It has to be stopped before it can be well.
     pub(super) failed: bool,
     /// It has to be demoted before it can be well.
@@ -260,6 +262,7 @@ pub(super) enum Cause {
     TargetRole,
     TooActive,
     ShutGate,
+    Relapse,
     ProviderUnreachable,
 }
 

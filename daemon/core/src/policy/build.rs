@@ -216,6 +216,12 @@ impl<'a> Board<'a> {
         if self.units[unit].has_gate && meta.multiple_active.is_none() {
             // One at the most got past its gate, and that one did no harm.
             self.units[unit].multiple = MultipleActive::StopUnexpected;
+        } else if meta.multiple_active.is_none()
+            && copy.is_none()
+            && let Some(host) = self.relapsed_host(resource)
+        {
+            (self.units[unit].relapsed, self.units[unit].multiple) =
+                (Some(host), MultipleActive::StopUnexpected);
         }
         unit
     }
@@ -272,6 +278,7 @@ impl<'a> Board<'a> {
             role: Role::Stopped,
             bound_for: None,
             remnant: None,
+            relapsed: None,
             failed: false,
             demote: false,
             scores: vec![cluster.symmetric_cluster.then_some(Score::ZERO); hosts],
@@ -440,7 +447,7 @@ impl<'a> Board<'a> {
         for unit in &mut self.units {
             unit.active.sort_by_key(|host| {
                 (
-                    unit.leftovers.contains(host),
+                    unit.leftovers.contains(host) || unit.relapsed == Some(*host),
                     unit.has_gate && hosts[*host].silent,
                     hosts[*host].maintenance,
                 )
@@ -522,7 +529,7 @@ impl<'a> Board<'a> {
         // Fencing stops what a failure has blocked.
         let is_fenced = self.hosts[host].fence.is_some();
         let promotable = self.copies(single).is_some_and(|(_, copies)| copies.promotable);
-        let is_superseded = self.is_superseded(single, host);
+        let is_superseded = self.is_superseded(single, host) || self.units[single].relapsed == Some(host);
         let (is_waiting, is_lost) = (self.is_waiting(single, host), !self.is_here(host));
         let is_surplus = self.units[single].multiple == MultipleActive::StopUnexpected
             && self.units[single].copy.is_none()

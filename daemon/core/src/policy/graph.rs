@@ -54,6 +54,10 @@ impl Graph {
         self.steps[step].is_preferred = true;
     }
 
+    pub(super) fn set_stays_off(&mut self, step: StepId) {
+        self.steps[step].stays_off = true;
+    }
+
     /// `then` waits for `first`, if that is possible.
     pub(super) fn wish(&mut self, first: StepId, then: StepId, constraint: usize) {
         if first != then {
@@ -151,6 +155,7 @@ mod tests {
             after: Vec::new(),
             in_flight: false,
             is_preferred: false,
+            stays_off: false,
             reason: String::new(),
         }
     }

@@ -20,6 +20,7 @@
 //! | `steps`, `notice`, `graph` | what is done, and in which order? |
 //! | `preference` | who should win if two halves fence each other? |
 //! | `startup_fencing` | does a node that was never seen have to be fenced? |
+//! | `repeated_fencing` | has a reboot failed to cure a resource? |
 //! | `explain` | why? |
 //!
 //! The same input gives the same plan. Planning again after a plan was carried out gives nothing to do.
@@ -52,6 +53,7 @@ pub mod plan;
 mod preference;
 mod promotion;
 mod provider;
+mod repeated_fencing;
 mod rival_primaries;
 pub mod scene;
 pub mod score;
@@ -156,6 +158,7 @@ fn place<'a>(
         let mut board = Board::new(desired, status, &stranded, mutation);
         board.apply_criteria();
         board.avoid_shut_gates();
+        board.avoid_relapsed_hosts();
         board.apply_gateways(&exempt);
         let avoiding = board.avoid_cut_off_nodes(&exempt);
         delayed.iter().for_each(|unit| board.delay_failback(*unit));

@@ -93,6 +93,9 @@ pub struct Step {
     /// lose.
     #[serde(default)]
     pub is_preferred: bool,
+    /// Of [`Task::Fence`]: a reboot has not helped, so the node is not powered on again if the others can do without its vote.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub stays_off: bool,
     /// Why.
     pub reason: String,
 }
@@ -207,6 +210,9 @@ impl fmt::Display for Plan {
             }
             if step.is_preferred {
                 write!(f, ", after the priority delay")?;
+            }
+            if step.stays_off {
+                write!(f, ", and leave it off")?;
             }
             if !step.after.is_empty() {
                 let after: Vec<String> = step.after.iter().map(u32::to_string).collect();

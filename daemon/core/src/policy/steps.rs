@@ -110,6 +110,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             after: Vec::new(),
             in_flight: false,
             is_preferred: false,
+            stays_off: false,
             reason,
         })
     }
@@ -122,7 +123,13 @@ impl<'b, 'a> Drawing<'b, 'a> {
         hosts.sort_by_key(|host| board.is_fencing_deferred(*host));
         for host in hosts {
             let Some(reason) = &board.hosts[host].fence else { continue };
-            let step = self.step(None, host, Task::Fence, reason.clone());
+            let repeated = board.repeated_failure(host);
+            let reason = repeated
+                .map_or_else(|| reason.clone(), |name| format!("{name} failed there again after a fencing"));
+            let step = self.step(None, host, Task::Fence, reason);
+            if repeated.is_some() {
+                self.graph.set_stays_off(step);
+            }
             if board.is_preferred(host) {
                 self.graph.set_preferred(step);
             }
@@ -182,6 +189,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
                         after: Vec::new(),
                         in_flight: false,
                         is_preferred: false,
+                        stays_off: false,
                         reason,
                     });
                     self.probes[resource].push(step);

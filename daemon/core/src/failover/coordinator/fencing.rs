@@ -1,7 +1,8 @@
 //! Which member carries out a fencing, and when a failed one is tried again.
 
 use super::interface::{Outbox, Timer};
-use crate::failover::message::Version;
+use crate::failover::catalogue::Catalogue;
+use crate::failover::message::{Order, Version};
 use crate::failover::status::StatusSource;
 use crate::mutation::Mutation;
 use crate::policy::plan::{Plan, Task};
@@ -22,14 +23,47 @@ pub(super) fn schedule_retry(source: StatusSource<'_>, outbox: &mut Outbox, slot
     }
 }
 
-pub(super) fn fence_failures(source: StatusSource<'_>, slot: u8) -> u32 {
+/// Completes the order of a fencing; none if it cannot be dispatched now. `once_more`: after so many failures it is tried again.
+pub(super) fn fence_order(
+    source: StatusSource<'_>,
+    order: Order,
+    plan: &Plan,
+    catalogue: &Catalogue,
+    once_more: Option<u32>,
+) -> Option<Order> {
+    let target = order.target;
+    // Who never had quorum has nothing to end itself for; else nodes that boot one by one would never come together.
+    let had_quorum = source.book.nodes.get(&target).is_some_and(|node| node.standing.traits.had_quorum);
+    if !source.context.quorate && source.context.view.has(target) && !had_quorum {
+        return None;
+    }
+    let failures = fence_failures(source, target);
+    let may = failures < catalogue.desired.cluster.stonith_max_attempts.max(1) || once_more == Some(failures);
+    let slot = who_fences(source, target, plan).filter(|_| may && !is_restarting(source, target))?;
+    let stays_off = order.stays_off && slot != target && keeps_quorum(source, plan);
+    Some(Order { slot, stays_off, ..order })
+}
+
+/// Whether the members can go on without the nodes that the plan fences. One resource must not take the whole cluster down.
+fn keeps_quorum(source: StatusSource<'_>, plan: &Plan) -> bool {
+    let peers = &source.context.config.peers;
+    let is_fenced = |name: &str| plan.steps.iter().any(|step| step.task == Task::Fence && step.node == name);
+    let remaining =
+        peers.iter().filter(|(slot, peer)| source.context.view.has(**slot) && !is_fenced(&peer.name));
+    let (left, all): (u32, u32) =
+        (remaining.map(|(_, peer)| peer.votes).sum(), peers.values().map(|peer| peer.votes).sum());
+    // One of two nodes goes on as the sole survivor.
+    2 * left > all || 2 * left == all && peers.values().filter(|peer| peer.votes != 0).count() == 2
+}
+
+fn fence_failures(source: StatusSource<'_>, slot: u8) -> u32 {
     source.book.fence_failures.get(&slot).copied().unwrap_or(0)
 }
 
 /// Who ends a node: of those that are well one after the other, for one may reach a device that another one does
 /// not. A node without quorum, or without company, has to end itself. If all are to be ended, one is, by another
 /// one, and then there is a new plan: nobody would be left otherwise.
-pub(super) fn who_fences(source: StatusSource<'_>, slot: u8, plan: &Plan) -> Option<u8> {
+fn who_fences(source: StatusSource<'_>, slot: u8, plan: &Plan) -> Option<u8> {
     let is_member = source.context.view.has(slot);
     let peers = source
         .context
@@ -74,7 +108,7 @@ pub(super) fn who_fences(source: StatusSource<'_>, slot: u8, plan: &Plan) -> Opt
 }
 
 /// Whether a member hears this absent node in a graceful restart, after which it will join.
-pub(super) fn is_restarting(source: StatusSource<'_>, target: u8) -> bool {
+fn is_restarting(source: StatusSource<'_>, target: u8) -> bool {
     let name: &str = SignalKind::RestartingPeers.prefix();
     let members = source.book.nodes.iter().filter(|(slot, _)| source.context.view.has(**slot));
     let mut signals =

@@ -168,6 +168,8 @@ impl Coordinator {
                 self.history.is_new = true;
                 // A fenced node's failures are in no report, so joining nodes learn them only from the store.
                 self.history.is_urgent |= source.has_unstored_failure();
+                // The node may be back soon, fail again, and be the coordinator then.
+                self.history.is_urgent |= *counts;
                 self.desk.fenced(*slot, *counts);
                 if !is_dead {
                     schedule_retry(source, &mut self.outbox, *slot, now_ns);

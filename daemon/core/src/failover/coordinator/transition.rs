@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::backoff::{ActionBackoff, AttemptCount};
 use super::failback::FailbackTimers;
-use super::fencing::{fence_failures, is_restarting, who_fences};
+use super::fencing::fence_order;
 use super::interface::{CoordinatorOutput, Outbox, Timer};
 use super::limits::limit_plan;
 use super::load::Load;
@@ -534,18 +534,13 @@ impl Desk {
             order.address = catalogue.resource(resource).and_then(|resource| resource.address());
         }
         if step.task == Task::Fence {
-            // Who never had quorum has nothing to end itself for; else nodes that boot one by one would never come
-            // together.
-            let had_quorum = source.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.had_quorum);
-            if !source.context.quorate && source.context.view.has(slot) && !had_quorum {
-                return None;
-            }
-            let failures = fence_failures(source, slot);
-            let may = failures < catalogue.desired.cluster.stonith_max_attempts.max(1)
-                || self.once_more.get(&slot) == Some(&failures);
-            order.slot =
-                who_fences(source, slot, &transition.plan).filter(|_| may && !is_restarting(source, slot))?;
-            return Some(order);
+            return fence_order(
+                source,
+                order,
+                &transition.plan,
+                catalogue,
+                self.once_more.get(&slot).copied(),
+            );
         }
         let is_early = match step.task {
             Task::Promote => !is_alone(transition, &order, catalogue),

@@ -57,9 +57,9 @@ impl Executor {
                 self.own.postpone(order)
             }
             Task::Fence => {
-                let Order { target: slot, is_preferred, reason, .. } = order;
+                let Order { target: slot, is_preferred, stays_off, reason, .. } = order;
                 self.fencing.insert(slot, context.view);
-                self.outputs.push_back(ExecutorOutput::Fence { slot, is_preferred, reason });
+                self.outputs.push_back(ExecutorOutput::Fence { slot, is_preferred, stays_off, reason });
             }
             _ => {
                 if context.mutation == Mutation::TurnIgnored {

@@ -131,7 +131,7 @@ pub(crate) enum ExecutorInput<'a> {
 pub(crate) enum ExecutorOutput {
     Act(Act),
     Cancel { id: u64 },
-    Fence { slot: u8, is_preferred: bool, reason: String },
+    Fence { slot: u8, is_preferred: bool, stays_off: bool, reason: String },
     Prepare(Vec<PreparedStart>),
     Withdraw,
     Unwatched,

@@ -26,6 +26,8 @@ pub(crate) struct Order {
     pub(crate) meta: BTreeMap<String, String>,
     /// Of [`Task::Fence`]: the target is given time to be the one that fences.
     pub(crate) is_preferred: bool,
+    /// Of [`Task::Fence`]: the target is not powered on again. Older releases ignore that.
+    pub(crate) stays_off: bool,
     /// Of [`Task::Probe`]: its result settles whether a live migration may still arrive.
     pub(crate) is_final_probe: bool,
     /// The desired state that it follows from.
@@ -49,7 +51,8 @@ impl Wire for Order {
         (self.is_preferred || self.is_final_probe).put(bytes);
         self.version.put(bytes);
         self.address.put(bytes);
-        self.is_unleased.put(bytes);
+        // So do these.
+        (self.is_unleased || self.stays_off).put(bytes);
         self.reason.put(bytes);
     }
 
@@ -62,6 +65,7 @@ impl Wire for Order {
             after: Wire::take(bytes)?,
             meta: Wire::take(bytes)?,
             is_preferred: Wire::take(bytes)?,
+            stays_off: false,
             is_final_probe: false,
             version: Wire::take(bytes)?,
             address: Wire::take(bytes)?,
@@ -70,6 +74,9 @@ impl Wire for Order {
         };
         if order.task == Task::Probe {
             order.is_final_probe = std::mem::take(&mut order.is_preferred);
+        }
+        if order.task == Task::Fence {
+            order.stays_off = std::mem::take(&mut order.is_unleased);
         }
         Some(order)
     }

@@ -470,10 +470,11 @@ mod tests {
             after: vec![(key.clone(), Task::Stop)],
             meta: [("clone".to_string(), "3".to_string())].into(),
             is_preferred: task == Task::Fence,
+            stays_off: task == Task::Fence,
             is_final_probe: task == Task::Probe,
             version: Version { view, index: 4 },
             address: Some(IpAddr::from([7; 16])),
-            is_unleased: true,
+            is_unleased: task != Task::Fence,
             reason: "a recurring monitor is configured".to_string(),
         };
         let tasks = [

@@ -111,7 +111,7 @@ impl ClusterStatus {
             self.read(context).coordinator() == Some(from) || context.mutation == Mutation::FormerObeyed;
         for order in orders.into_iter().filter(|order| counts || order.task == Task::Fence) {
             if order.task == Task::Fence {
-                self.past.fencing_wanted(order.target, &order.reason);
+                self.past.fencing_wanted(&order);
             }
             self.book.order(&order);
             if let Some(told) = self.journal.order(&order) {

@@ -14,7 +14,7 @@ use ringbeat_common::view::View;
 use super::book::{Book, Node};
 use crate::failover::catalogue::{Catalogue, is_past};
 use crate::failover::context::NodeContext;
-use crate::failover::message::{ByResource, CLEANUPS_MAX, Cleanup, Key, Record};
+use crate::failover::message::{ByResource, CLEANUPS_MAX, Cleanup, Key, Order, Record};
 use crate::mutation::Mutation;
 use crate::policy::desired::{FENCINGS_MAX, Fence, Fencing, Memory, Moment};
 
@@ -30,6 +30,8 @@ pub(super) struct Past {
     told: u32,
     /// Why each node is being fenced.
     why: BTreeMap<u8, String>,
+    /// The nodes whose latest fencing is to leave them off.
+    kept_off: BTreeSet<u8>,
 }
 
 impl Past {
@@ -53,8 +55,10 @@ impl Past {
         self.why.get(&slot).map_or("", String::as_str)
     }
 
-    pub(super) fn fencing_wanted(&mut self, slot: u8, why: &str) {
-        self.why.insert(slot, why.to_string());
+    pub(super) fn fencing_wanted(&mut self, order: &Order) {
+        self.why.insert(order.target, order.reason.clone());
+        self.kept_off.remove(&order.target);
+        self.kept_off.extend(order.stays_off.then_some(order.target));
     }
 
     /// All fencings that are known, the oldest first.
@@ -91,6 +95,8 @@ impl Past {
             is_dead,
             why: self.why.get(&slot).cloned().unwrap_or_default(),
             how: how.to_string(),
+            resources: book.nodes.get(&slot).filter(|_| is_dead).map(active_resources).unwrap_or_default(),
+            stays_off: is_dead && self.kept_off.remove(&slot),
         };
         if is_dead {
             // The book forgets what ran there, and its failures with it.
@@ -208,6 +214,14 @@ impl Past {
         memory.bound();
         memory
     }
+}
+
+/// The failed ones first.
+fn active_resources(node: &Node) -> Vec<String> {
+    let active = node.records.iter().filter(|(_, record)| record.is_active());
+    let ranked: BTreeSet<(bool, &String)> =
+        active.map(|(key, record)| (record.failure().is_none(), &key.resource)).collect();
+    ranked.into_iter().map(|(_, name)| name.clone()).collect()
 }
 
 fn failures_of(records: &BTreeMap<Key, Record>) -> ByResource {

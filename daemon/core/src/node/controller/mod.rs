@@ -411,7 +411,10 @@ impl Controller {
             failover::Output::Fence { slot, reason, .. } if slot == self.config.own => {
                 self.fence_self(reason)
             }
-            failover::Output::Fence { slot, is_preferred, reason } => {
+            failover::Output::Fence { slot, is_preferred, stays_off, reason } => {
+                if stays_off {
+                    self.devices.fencer.keep_off(slot);
+                }
                 let report = self.devices.report(slot, &reason, self.wall_ms());
                 return self.devices.fence(slot, self.view, is_preferred, report, self.now_ns);
             }

@@ -15,6 +15,8 @@ use crate::policy::status::{Failed, HardError};
 
 /// Fencings that are remembered, the last ones.
 pub const FENCINGS_MAX: usize = 128;
+/// Resources that are remembered of a node's last fencing.
+const FENCED_RESOURCES_MAX: usize = 32;
 /// Resources on one node whose failures are remembered, those that failed last.
 pub const FAILURES_MAX: usize = 256;
 
@@ -85,9 +87,20 @@ pub struct Fencing {
     /// How it was done, or why not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub how: String,
+    /// The resources that may have run there, the failed ones first. Only a node's last fencing keeps them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<String>,
+    /// The node was not powered on again, because a reboot had not helped.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stays_off: bool,
 }
 
 impl Memory {
+    /// The last fencing of a node that has succeeded.
+    pub fn last_fencing(&self, node: &str) -> Option<&Fencing> {
+        self.fencings.iter().rfind(|fencing| fencing.is_dead && fencing.node == node)
+    }
+
     /// There is nothing to remember.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -97,6 +110,11 @@ impl Memory {
     pub fn bound(&mut self) {
         let surplus = self.fencings.len().saturating_sub(FENCINGS_MAX);
         self.fencings.drain(..surplus);
+        let mut fenced_later = BTreeSet::new();
+        for fencing in self.fencings.iter_mut().rev().filter(|fencing| fencing.is_dead) {
+            let is_last = fenced_later.insert(fencing.node.clone());
+            fencing.resources.truncate(if is_last { FENCED_RESOURCES_MAX } else { 0 });
+        }
         for failures in self.failures.values_mut().filter(|failures| failures.len() > FAILURES_MAX) {
             let mut moments: Vec<Option<Moment>> = failures.values().map(|one| one.last).collect();
             moments.sort_unstable();

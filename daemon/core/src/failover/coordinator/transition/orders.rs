@@ -22,6 +22,7 @@ pub(super) fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &C
         after: Vec::new(),
         meta: Meta::new(),
         is_preferred: step.is_preferred,
+        stays_off: step.stays_off,
         is_final_probe: false,
         version: catalogue.version,
         address: None,
@@ -55,6 +56,7 @@ pub(super) fn extra_probe(
         after: Vec::new(),
         in_flight: false,
         is_preferred: false,
+        stays_off: false,
         reason: "a live migration may have ended since the last probe".to_string(),
     };
     let meta = meta_of_step(catalogue, &transition.plan, &transition.metas, &step);
