@@ -154,7 +154,7 @@ fn both_agents_commit_and_fail_over() {
             let mut seed: Seed = seed(number);
             (seed.plan.faults, seed.story.deeds) = (Vec::new(), Vec::new());
             (seed.story.agents.hangs, seed.plan.trouble_ns) = (0, 20_000 * MS);
-            seed
+            seed.with_short_turns()
         };
         let servers = quiet().at(FIRST_MS, Mutation::None).upper.database.unwrap().servers;
         let primary = servers.iter().position(|server| server.timeline.is_some()).unwrap() as u8;

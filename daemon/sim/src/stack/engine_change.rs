@@ -5,6 +5,7 @@
 
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::migration::{EngineKind, ResourceOwner, TakeoverStep};
+use ringbeat_core::policy::FENCE_TURN_MS;
 use ringbeat_core::policy::Score;
 use ringbeat_core::policy::desired::{Migration, NoQuorumPolicy};
 use ringbeat_core::slots::bits;
@@ -190,7 +191,8 @@ impl EngineChange {
         for holder in bits(self.world.serving_nodes()) {
             self.world.befall(LASTING_NS, Fault::Crash(holder));
         }
-        self.until("next_failover", 5000, |world| world.serving_nodes() != 0)
+        let turn_ms = if self.world.plan.two_node { FENCE_TURN_MS } else { 0 };
+        self.until("next_failover", 5000 + turn_ms, |world| world.serving_nodes() != 0)
     }
 
     fn wait(&mut self, ms: u64) -> Option<()> {

@@ -19,7 +19,7 @@ use crate::world::{BEGIN_NS, World, wanted};
 /// The usual run has a fifth of them.
 const CLUSTERS: u64 = 1000;
 const CRASH_MS: u64 = 3500;
-/// Longer than any generated delay.
+/// Longer than any generated delay. The wait for a turn to fence comes on top.
 const WATCH_MS: u64 = 5000;
 /// A forecast leaves out the run time of agents, and of the two calls of a device.
 const AGENTS_MS: u64 = 150;
@@ -142,6 +142,15 @@ fn service(world: &World) -> Service {
     service
 }
 
+/// When the last resource is to start elsewhere.
+pub(super) fn last_takeover_ms(forecast: &LossForecast) -> u64 {
+    let times = forecast.effects.iter().filter_map(|effect| match effect.outcome {
+        Outcome::Takeover { after_ms, .. } => Some(after_ms),
+        _ => None,
+    });
+    times.max().unwrap_or(0)
+}
+
 fn compare(number: u64, met: &mut BTreeMap<&'static str, u64>) -> (Vec<Broken>, Vec<String>) {
     let (seed, lost) = cluster(number);
     let mut world = World::new(seed.plan, seed.story, Mutation::None, Functions::whole(), seed.dice);
@@ -149,7 +158,7 @@ fn compare(number: u64, met: &mut BTreeMap<&'static str, u64>) -> (Vec<Broken>, 
     let (foretold, before) = (forecast(&world, lost), service(&world));
     world.befall(60_000 * MS, Fault::Crash(lost));
     let mut since_ms = BTreeMap::new();
-    for ms in (0..WATCH_MS).step_by(20) {
+    for ms in (0..WATCH_MS.max(last_takeover_ms(&foretold) + 1000)).step_by(20) {
         world.run_until(BEGIN_NS + (CRASH_MS + ms) * MS);
         let now = service(&world)
             .into_iter()

@@ -44,7 +44,8 @@ fn a_fenced_node_is_powered_on() {
 #[test]
 fn a_survivor_keeps_its_corrected_device() {
     let history = |number, mutation| {
-        let mut seed = Seed::quiet(number, 2, FENCED).with([(1000, 30_000, Fault::Crash(0))]);
+        let mut seed =
+            Seed::quiet(number, 2, FENCED).with_short_turns().with([(1000, 30_000, Fault::Crash(0))]);
         let mut corrected = Arc::clone(&seed.story.desired[0]);
         Arc::make_mut(&mut corrected).fence_devices[0].delay_ms = 3000;
         seed = seed.edit(0, |desired| {

@@ -54,6 +54,11 @@ impl Seed {
         self
     }
 
+    /// A partition hardly waits for its turn to fence, so that a short history shows what follows.
+    pub(super) fn with_short_turns(self) -> Self {
+        self.edit(0, |desired| desired.cluster.priority_fencing_delay_ms = 1)
+    }
+
     /// The world at this time, for a test that checks more than the promises.
     pub(super) fn at(self, ms: u64, mutation: Mutation) -> World {
         let mut world = World::new(self.plan, self.story, mutation, Functions::whole(), self.dice);

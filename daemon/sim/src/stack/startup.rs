@@ -25,7 +25,8 @@ fn crash_beside_a_failed_store(number: u64) -> Seed {
 fn start_behind_a_cut(number: u64) -> Seed {
     let seed = Seed::quiet(number, 3, FENCED)
         .with([(1000, 200, Fault::Kill(2)), (1050, 9000, Fault::Parted(0b100))]);
-    let mut seed = seed.edit(0, |desired| desired.cluster.no_quorum_policy = NoQuorumPolicy::Ignore);
+    let mut seed =
+        seed.edit(0, |desired| desired.cluster.no_quorum_policy = NoQuorumPolicy::Ignore).with_short_turns();
     seed.story.steady = Some((1000 * MS, Steady::Resources));
     seed
 }

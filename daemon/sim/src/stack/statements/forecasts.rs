@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use ringbeat_admin::readiness::{LossForecast, Outcome};
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::policy::FENCE_TURN_MS;
 use ringbeat_core::policy::desired::{OperationPhase, Resource};
 
 use super::IncidentHistory;
 use super::causes::TrueCause;
 use super::incidents::{Incident, IncidentKind};
+use crate::stack::readiness::last_takeover_ms;
 use crate::world::plan::MS;
 
 /// A forecast leaves out the run time of agents, and of the calls of a fence device.
@@ -47,8 +49,10 @@ impl IncidentHistory {
             return;
         }
         self.begin(Incident { kind: IncidentKind::Crash, slot: lost });
-        let watch_ms: u64 =
+        let usual_ms: u64 =
             if forecasts.iter().any(|forecast| forecast.delay.is_some()) { DELAYED_MS } else { WATCH_MS };
+        let takes_turn = forecasts.iter().any(|forecast| last_takeover_ms(forecast) >= FENCE_TURN_MS);
+        let watch_ms = usual_ms + if takes_turn { FENCE_TURN_MS } else { 0 };
         let mut down_until_ms: BTreeMap<&String, u64> = BTreeMap::new();
         for passed_ms in (STEP_MS..=watch_ms).step_by(STEP_MS as usize) {
             self.world.run_for_statements(STEP_MS * MS);

@@ -54,8 +54,11 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
 /// node reach a joining node through the store.
 fn shared(status: &Status, controller: &Controller) -> Status {
     let mut shared = Status { quorate: true, majority: true, ..status.clone() };
+    let has_absent_node = status.nodes.iter().any(|node| node.state != NodeState::Online);
     for node in &mut shared.nodes {
         node.standby = false;
+        // A daemon that has not met all nodes does not know their order.
+        node.fence_turn.take_if(|_| has_absent_node);
     }
     let is_stored = |instance: &Instance| {
         let on_node =

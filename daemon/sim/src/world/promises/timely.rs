@@ -7,8 +7,8 @@ use std::sync::Arc;
 use ringbeat_core::failover::{Key, watchdog_wait_ms};
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::silence_protection_ms;
-use ringbeat_core::policy::BOOT_WAIT_MS;
 use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, Role};
+use ringbeat_core::policy::{BOOT_WAIT_MS, FENCE_TURN_MS};
 
 use super::single_active::{is_availability_first, keeps_resources};
 use super::{floating, held, notified, operations};
@@ -30,12 +30,31 @@ pub(crate) fn overdue(world: &World) -> Option<Broken> {
     });
     let story = &world.upper.story;
     let provider_ms = story.provider.map_or(0, |it| it.needs_ms(story.desired[0].resources.len() as u64));
-    let due_ns = world.facts.changed_ns + STEP_NS + (delays.max()? + provider_ms) * MS;
+    let due_ns = world.facts.changed_ns + STEP_NS + (delays.max()? + provider_ms + last_turn_ms(world)) * MS;
     let late_ns = world.now_ns.checked_sub(due_ns)?;
     pending(world).filter(|(promise, _)| {
         !Exemption::LateNode
             .excuses(*promise == "service" && late_ns < BOOT_WAIT_MS * MS && has_late_node(world))
     })
+}
+
+/// How long a partition without a majority may wait for its turn to fence.
+fn last_turn_ms(world: &World) -> u64 {
+    if world.facts.partitions.iter().all(|partition| partition.has_lease) {
+        return 0;
+    }
+    let nodes = u64::from(world.plan.nodes);
+    let last_turn = if nodes == 2 { 3 } else { 2 * nodes };
+    let clusters = world.upper.story.desired.iter().map(|desired| &desired.cluster);
+    let waits = clusters
+        .filter(|it| {
+            it.stonith_enabled && (world.plan.two_node || it.no_quorum_policy == NoQuorumPolicy::Ignore)
+        })
+        .map(|it| match it.priority_fencing_delay_ms {
+            0 => last_turn * FENCE_TURN_MS,
+            delay_ms => (last_turn + 2) * delay_ms,
+        });
+    waits.max().unwrap_or(0)
 }
 
 fn has_late_node(world: &World) -> bool {
