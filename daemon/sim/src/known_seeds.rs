@@ -23,7 +23,7 @@ const KNOWN_SEEDS: &[(&str, u64)] = &[
     ("cluster::mutants::ring_block_kept", 51),
     ("cluster::rings::any_ring", 792),
     ("cluster::rings::visited_twice", 141),
-    ("stack::coordinator::former_obeyed", 815),
+    ("stack::coordinator::former_obeyed", 2001),
     ("stack::coordinator::name_alone", 34),
     ("stack::coordinator::ordered_unsafe", 15),
     ("stack::coordinator::orders_overtaken", 25),
@@ -38,6 +38,7 @@ const KNOWN_SEEDS: &[(&str, u64)] = &[
     ("stack::databases::lost_primary_shown", 131),
     ("stack::databases::permanent_score_kept", 126),
     ("stack::engine_change::master_unyielding", 527),
+    ("stack::fencing::fence_order_assumed", 1251),
     ("stack::gateways::claim_unchecked", 24),
     ("stack::gateways::claimed_without_lease", 3),
     ("stack::holds::address_not_restored", 194),
@@ -66,7 +67,7 @@ const KNOWN_SEEDS: &[(&str, u64)] = &[
     ("stack::statements::link_faults_unshared", 9),
     ("stack::statements::obstacles_unshared", 118),
     ("stack::survivors::ring_loss_missed", 33),
-    ("stack::takeovers::takeover_unadmitted", 16),
+    ("stack::takeovers::takeover_unadmitted", 204),
     ("stack::takeovers::withdrawal_unawaited", 67),
 ];
 

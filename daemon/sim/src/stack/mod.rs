@@ -7,6 +7,7 @@ mod defaults;
 mod devices;
 mod engine_change;
 mod exclusions;
+mod fencing;
 mod gateways;
 mod grace;
 mod holds;

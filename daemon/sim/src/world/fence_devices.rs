@@ -1,10 +1,12 @@
 //! Fence devices: they switch machines, answer tests, fail or lie. Some allow only one session at a time.
 
+use std::collections::BTreeMap;
+
 use ringbeat_agents::{Action, Code, Order};
 
 use super::hands::Fate;
 use super::plan::{Fault, MS};
-use super::promises::{needless, undisturbed};
+use super::promises::{fencing, needless, undisturbed};
 use super::resources::Happening;
 use super::{BEGIN_NS, Event, World};
 
@@ -26,6 +28,8 @@ pub(crate) struct DeviceCall {
     action: Action,
     target: u8,
     is_test: bool,
+    /// See [`fencing::is_by_turn`].
+    is_by_turn: bool,
     fate: Fate,
 }
 
@@ -36,6 +40,10 @@ pub(crate) struct PowerSwitch {
     user: Option<DeviceCall>,
     /// The nodes that have passed a test, a bit for each.
     pub(crate) testers: u64,
+    /// How often each node was powered off.
+    power_offs: BTreeMap<u8, u32>,
+    /// The slot and the boot of each node that has lost a partition's race.
+    losers: Vec<(u8, u32)>,
 }
 
 impl World {
@@ -71,6 +79,7 @@ impl World {
             action: order.action,
             target,
             is_test,
+            is_by_turn: fencing::is_by_turn(self, target),
             fate,
         };
         match self.upper.story.session_ns {
@@ -99,6 +108,11 @@ impl World {
         self.end_device_call(DeviceCall { fate: Fate::Fails, ..call });
     }
 
+    /// A device that was asked to cut the power does so even if the caller has lost the race meanwhile.
+    pub(crate) fn outlives_caller(&self, call: &DeviceCall) -> bool {
+        call.action == Action::Off && self.upper.switch.losers.contains(&(call.slot, call.boot))
+    }
+
     /// A cancelled agent is killed, which ends its session.
     fn is_calling(&self, call: &DeviceCall) -> bool {
         self.is_present(call.slot, call.session)
@@ -107,6 +121,9 @@ impl World {
 
     pub(crate) fn end_device_call(&mut self, call: DeviceCall) {
         let DeviceCall { slot, job, action, target, is_test, fate, .. } = call;
+        if action == Action::Off && fate == Fate::Well {
+            self.judge_power_off(call);
+        }
         let code: Code = self.switched(target, action, fate);
         if !is_test {
             self.moment(slot);
@@ -116,6 +133,16 @@ impl World {
             self.upper.switch.testers |= u64::from(is_test && code == Code::Success) << slot;
             self.end_job(slot, job, code);
         }
+    }
+
+    fn judge_power_off(&mut self, DeviceCall { slot, boot, target, is_by_turn, .. }: DeviceCall) {
+        if is_by_turn && self.nodes[usize::from(target)].is_up {
+            let losers = &mut self.upper.switch.losers;
+            self.wrong.extend(losers.contains(&(slot, boot)).then(|| fencing::mutual(slot, target)));
+            losers.push((target, self.upper.machines[usize::from(target)].boot));
+        }
+        let count = *self.upper.switch.power_offs.entry(target).and_modify(|count| *count += 1).or_insert(1);
+        self.wrong.extend(fencing::repeated(self, target, count));
     }
 
     fn has_wrong_outlet(&self) -> bool {

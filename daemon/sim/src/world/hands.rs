@@ -73,6 +73,7 @@ impl World {
             undisturbed::by_action,
             needless::stop,
             promises::latest_primary::broken,
+            promises::fencing::healthy_stopped,
         ];
         self.wrong.extend(rules.map(|broken| broken(self, slot, act)).into_iter().flatten());
         promises::operations::note_action(self, slot, act);
@@ -92,6 +93,13 @@ impl World {
             self.note_started(slot, name);
         }
         self.busy_for(0);
+    }
+
+    /// See [`Story::corrupted_by_crash`](super::story::Story::corrupted_by_crash).
+    pub(crate) fn is_corrupt(&self, slot: u8) -> bool {
+        self.upper.story.corrupted_by_crash == Some(slot)
+            && self.upper.machines[usize::from(slot)].boot > 0
+            && self.is_stormy()
     }
 
     /// Whether a node refuses a start, as for a missing agent.
@@ -128,7 +136,9 @@ impl World {
         self.moment(slot);
         self.count_doubles();
         self.look_at_all(slot);
-        let fate = self.fate(self.upper.story.agents);
+        let is_hopeless =
+            self.is_corrupt(slot) && act.key.resource == "r0" && matches!(act.task, Task::Probe | Task::Stop);
+        let fate = if is_hopeless { Fate::Fails } else { self.fate(self.upper.story.agents) };
         let brings_up: bool = matches!(act.task, Task::Start | Task::MigrateTo);
         let slow_ns: Option<u64> = self
             .upper

@@ -234,6 +234,7 @@ impl World {
             Happening::Provider(call) => return self.answer_call(*call),
             Happening::Apply { version } => return self.apply(*version),
             Happening::GivenUp { slot, session, number } => return self.give_up(*slot, *session, *number),
+            Happening::Switched(call) if self.outlives_caller(call) => return self.agent_ends(event),
             Happening::Acted { slot, boot, .. }
             | Happening::Login(DeviceCall { slot, boot, .. })
             | Happening::Switched(DeviceCall { slot, boot, .. }) => {

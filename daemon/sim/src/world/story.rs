@@ -160,6 +160,8 @@ pub(crate) struct Story {
     pub(crate) refusing: u64,
     /// Nodes on which every resource dies right after its start.
     pub(crate) crashing: u64,
+    /// After a crash of this node, its probes and stops of `r0` fail while there is trouble.
+    pub(crate) corrupted_by_crash: Option<u8>,
     /// Nodes on which the tracks fail.
     pub(crate) failing_tracks: u64,
     /// Nodes on which another process has the port of the service.

@@ -6,6 +6,7 @@ pub(crate) mod actions;
 pub(crate) mod agreed_status;
 pub(crate) mod clients;
 pub(crate) mod fence_before_start;
+pub(crate) mod fencing;
 pub(crate) mod floating;
 pub(crate) mod fresh_plan;
 pub(crate) mod held;
