@@ -12,6 +12,7 @@ use ringbeat_lab::{Cut, Lab, LabSpec, StartOptions, bench::failover::services::a
 use crate::{
     ALL, Broken, Ctx, Test,
     support::{
+        commands::{prints, ringbeat},
         expect::{all_up, quiet, wait},
         fence_device::Fence,
         resources::{Agent, LONG, report},
@@ -42,6 +43,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "fencing/a_blind_device_is_believed", needs: ALL, timeout: LONG, run: blind },
     Test { name: "fencing/a_heard_node_is_not_off", needs: ALL, timeout: LONG, run: still_heard },
     Test { name: "fencing/off_and_on_by_hand", needs: ALL, timeout: LONG, run: by_hand },
+    Test { name: "fencing/stays_off_the_second_time", needs: ALL, timeout: LONG, run: stays_off },
+    Test { name: "fencing/unseen_until_a_start_waits", needs: ALL, timeout: LONG, run: unseen },
     Test { name: "fencing/back_within_the_delay", needs: ALL, timeout: LONG, run: back_within_the_delay },
 ];
 /// So long an agent may take here.
@@ -185,5 +188,62 @@ fn still_heard(ctx: &mut Ctx) -> Result<()> {
     disk.sheet.one_started()?;
     let found = disk.fence.asked()?.join(", ");
     ensure!(found.starts_with("lie off, work off"), "the devices were asked otherwise: {found}");
+    disk.lab.down()
+}
+
+/// After its crash, n3 can neither monitor nor stop the disk. It is repaired as docs/how-to/troubleshooting.md says.
+fn stays_off(ctx: &mut Ctx) -> Result<()> {
+    let disk = Disk::up(ctx, &["work"], "")?;
+    let (n1, n3) = (disk.lab.node("n1")?, disk.lab.node("n3")?);
+    let breaks = |fails| ["monitor", "stop"].into_iter().try_for_each(|it| disk.sheet.fails("n3", it, fails));
+    ringbeat(&n1, "resource defaults set resource_stickiness=200", 0)?;
+    disk.lab.crash("n3")?;
+    breaks(true)?;
+    disk.goes_elsewhere()?;
+    wait("n3 has power again", || Ok(disk.fence.has_power("n3")))?;
+    let before = disk.sheet.lines()?.len();
+    n3.start(&StartOptions::default())?;
+    prints(&n1, "mon -1", &["n3 stays off: disk failed there again", "`ringbeat node maintenance n3`"])?;
+    quiet();
+    ensure!(!disk.fence.has_power("n3"), Broken("n3 was powered on again".to_owned()));
+
+    ctx.step("the repair");
+    ringbeat(&n1, "node maintenance n3", 0)?;
+    ringbeat(&n1, "fence n3 --on --reason repair --wait", 0)?;
+    n3.start(&StartOptions::default())?;
+    prints(&n1, "mon -1", &["3 of 3 nodes online", "resource has failures: disk"])?;
+    breaks(false)?;
+    ringbeat(&n1, "resource cleanup disk", 0)?;
+    ringbeat(&n1, "node unmaintenance n3 --wait", 0)?;
+    ensure!(disk.fence.has_power("n3") && disk.runs_on()?.len() == 1, "the repair has failed");
+    let lines = disk.sheet.since(before)?;
+    let is_disturbed = lines.iter().any(|line| !line.starts_with("n3 "));
+    ensure!(!is_disturbed, Broken(format!("the healthy instance was disturbed: {lines:#?}")));
+    disk.lab.down()
+}
+
+/// All nodes lose power while the disk is disabled, and n3 does not boot.
+fn unseen(ctx: &mut Ctx) -> Result<()> {
+    let disk = Disk::up(ctx, &["work"], "")?;
+    let n1 = disk.lab.node("n1")?;
+    ringbeat(&n1, "resource disable disk --wait", 0)?;
+    disk.fence.hold("n3")?;
+    ["n3", "n2", "n1"].into_iter().try_for_each(|node| disk.lab.crash(node).map(drop))?;
+    for node in ["n1", "n2"] {
+        disk.lab.boot(node)?;
+        disk.lab.node(node)?.start(&StartOptions::default())?;
+    }
+    wait("the cluster is at rest", || Ok(disk.runs_on()?.is_empty()))?;
+    quiet();
+    ensure!(!disk.fence.wants("n3"), Broken("n3 is fenced, and no start waits for that".to_owned()));
+
+    ctx.step("a start waits for n3");
+    let before = disk.sheet.lines()?.len();
+    ringbeat(&n1, "resource enable disk", 0)?;
+    wait("n3 is to be fenced", || Ok(disk.fence.wants("n3")))?;
+    quiet();
+    ensure!(disk.sheet.since(before)?.is_empty(), Broken("the disk starts before n3 is off".to_owned()));
+    disk.fence.let_go("n3")?;
+    disk.goes_elsewhere()?;
     disk.lab.down()
 }

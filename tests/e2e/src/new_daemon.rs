@@ -83,7 +83,11 @@ fn without_quorum(ctx: &Ctx, signal: Signal) -> Result<()> {
 
 /// Without startup fencing, only the previous daemon's knowledge says that n1 has to be fenced.
 fn holder_lost_in_restart(ctx: &mut Ctx) -> Result<()> {
-    let db = Database::up(ctx, 2, "startup_fencing = false, grace_period_ms = 500")?;
+    let db = Database::up(
+        ctx,
+        2,
+        "startup_fencing = false, grace_period_ms = 500, priority_fencing_delay_ms = 200",
+    )?;
     let n2 = db.lab.node("n2")?;
     end(&n2, Signal::INT)?;
     db.lab.crash("n1")?;

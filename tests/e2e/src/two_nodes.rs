@@ -22,6 +22,7 @@ use ringbeat_lab::{
 use crate::{
     ALL, Broken, Ctx, PACKAGES, SWEEP, Test,
     support::{
+        commands::{prints, ringbeat},
         expect::{all_up, client, wait, wait_or_broken},
         fence_device::Fence,
         node_config::{all_quorate, configure},
@@ -35,6 +36,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "two_nodes/edited_by_commands", needs: ALL, timeout: LONG, run: commands::edits },
     Test { name: "two_nodes/repaired_by_commands", needs: PACKAGES, timeout: LONG, run: commands::repairs },
     Test { name: "two_nodes/parted", needs: ALL, timeout: LONG, run: parted },
+    Test { name: "two_nodes/holder_fences_first", needs: ALL, timeout: LONG, run: holder_fences_first },
     Test { name: "two_nodes/left_in_order", needs: ALL, timeout: LONG, run: left_in_order },
     Test { name: "two_nodes/changed_alone", needs: ALL, timeout: LONG, run: changed_alone },
     Test { name: "two_nodes/with_a_quorum_device", needs: ALL, timeout: LONG, run: with_a_device },
@@ -60,10 +62,11 @@ struct Pair {
 
 impl Pair {
     fn up(ctx: &Ctx) -> Result<Self> {
-        Self::under(ctx, "two_node = true")
+        // The default turn would only make these tests longer.
+        Self::under(ctx, "two_node = true", "priority_fencing_delay_ms = 200")
     }
 
-    fn under(ctx: &Ctx, rule: &str) -> Result<Self> {
+    fn under(ctx: &Ctx, rule: &str, properties: &str) -> Result<Self> {
         let lab = Lab::up(LabSpec { nodes: 2, addresses: Vec::new(), ..ctx.spec() })?;
         for node in lab.nodes() {
             configure(&node, |text| format!("{text}\n[quorum]\n{rule}\n"))?;
@@ -73,7 +76,7 @@ impl Pair {
         all_quorate(&lab)?;
         let fence = Fence::new(&lab)?;
         NODES.iter().try_for_each(|node| fence.hold(node))?;
-        let desired = shop()?.replace("stonith_enabled = false", "");
+        let desired = shop()?.replace("stonith_enabled = false", properties);
         let agent = fence.agent();
         apply(
             &lab.node("n1")?,
@@ -198,6 +201,25 @@ fn parted(ctx: &mut Ctx) -> Result<()> {
     pair.down()
 }
 
+/// With default settings the idle node waits, although it has the lower id. The holder's device is slow.
+fn holder_fences_first(ctx: &mut Ctx) -> Result<()> {
+    let pair = Pair::under(ctx, "two_node = true", "")?;
+    let n1 = pair.lab.node("n1")?;
+    ringbeat(&n1, "resource move shop n2 --wait", 0)?;
+    pair.serves("n2")?;
+    prints(&n1, "doctor", &["if n2 fails, address, web would start on n1 after 13."])?;
+    pair.prober.forget();
+    pair.lab.cut(&Cut::node("n2"))?;
+    wait("n2 fences n1", || Ok(pair.fence.wants("n1")))?;
+    stays(&pair.lab, &Some("n2".to_owned()))?;
+    ensure!(!pair.fence.wants("n2"), Broken("the nodes fence each other".to_owned()));
+    pair.fence.let_go("n1")?;
+    pair.serves("n2")?;
+    pair.judge()?;
+    drop(n1);
+    pair.down()
+}
+
 /// Who says that it goes needs no fencing.
 fn left_in_order(ctx: &mut Ctx) -> Result<()> {
     let pair = Pair::up(ctx)?;
@@ -247,7 +269,7 @@ fn changed_alone(ctx: &mut Ctx) -> Result<()> {
 /// The idle one dies. Nothing is done while the device is asked, and what it answers is acted on.
 fn with_a_device(ctx: &mut Ctx) -> Result<()> {
     let pair =
-        Pair::under(ctx, "device.votes = 1\ndevice.timeout_ms = 60000\ndevice.sync_timeout_ms = 60000")?;
+        Pair::under(ctx, "device.votes = 1\ndevice.timeout_ms = 60000\ndevice.sync_timeout_ms = 60000", "")?;
     let (held, other) = pair.roles()?;
     let node = pair.lab.node(&held)?;
     let says = |word| {

@@ -143,6 +143,7 @@ impl Cluster {
             r#"# change {number}
 [cluster]
 maintenance_mode = {is_in_maintenance}
+priority_fencing_delay_ms = 200
 [defaults]
 resource_stickiness = 100
 {maintenance}

@@ -77,6 +77,8 @@ impl Manager {
                 floating_ip::make_built_in(text)?.replace(FENCE_AGENT, &fence_agent.to_string_lossy()),
             )?;
             run(node, "ringbeat config apply /etc/ringbeat/cluster.toml")?;
+            // Pacemaker waits for no turn to fence.
+            run(node, "ringbeat property set priority_fencing_delay_ms=1")?;
         }
         Ok(())
     }
