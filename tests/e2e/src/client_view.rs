@@ -3,7 +3,7 @@
 use std::{net::TcpListener, thread, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_lab::{Lab, web::ADDRESS};
+use ringbeat_lab::{Cut, Lab, web::ADDRESS};
 use serde_json::Value;
 
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
 pub(super) const TESTS: &[Test] = &[
     Test { name: "client_view/probe_without_a_daemon", needs: ALL, timeout: TIMEOUT, run: probe },
     Test { name: "client_view/timeout_changes", needs: ALL, timeout: LONG, run: timeout_changes },
+    Test { name: "client_view/timeout_undone", needs: ALL, timeout: LONG, run: timeout_undone },
 ];
 
 /// The address moves by hand, as under any other engine.
@@ -80,5 +81,25 @@ fn timeout_changes(ctx: &mut Ctx) -> Result<()> {
     }
     prints(&lab.node("n2")?, "mon -1", &["OK: ", "timeout 100 ms"])?;
     serving.is_undisturbed()?;
+    serving.judge()
+}
+
+/// n3 keeps having outages that the former timeout covers, and the new one does not.
+fn timeout_undone(ctx: &mut Ctx) -> Result<()> {
+    let serving = Serving::start(ctx, 3)?;
+    let lab = &serving.lab;
+    prepare(lab)?;
+    cluster(lab, "timeout 1s --yes", 0, "on all nodes")?;
+    thread::scope(|scope| {
+        let command = scope.spawn(|| cluster(lab, "timeout 100ms --yes", 5, "the change was undone"));
+        while !command.is_finished() {
+            lab.cut(&Cut::node("n3"))?;
+            thread::sleep(Duration::from_millis(400));
+            lab.heal(None)?;
+            thread::sleep(Duration::from_millis(500));
+        }
+        command.join().ok().context("the command's thread has panicked")?
+    })?;
+    prints(&lab.node("n3")?, "mon -1", &["3 of 3 nodes online", "timeout 1.0 s"])?;
     serving.judge()
 }

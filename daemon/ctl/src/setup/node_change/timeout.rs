@@ -1,11 +1,12 @@
 //! `ringbeat cluster timeout`: gives the links another timeout on all nodes. The daemons change the lease by joint quorum, so
-//! resources keep running.
+//! resources keep running. A shorter timeout is refused if the round trips exceed it, and undone if the nodes lose each other.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use ringbeat_config::{Config, KeyChange, Link, Timing};
-use ringbeat_control::{ChangedKey, DetailedLinkReport};
+use ringbeat_control::{ChangedKey, DetailedLinkReport, LinkReport, QuorumReport};
 use serde::Serialize;
 use toml_edit::{DocumentMut, Item};
 
@@ -21,6 +22,10 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::{link_name, poll};
+
+/// A shorter timeout has to hold for so long, and for so many timeouts, once it is in force.
+const WATCH_TIME: Duration = Duration::from_secs(1);
+const WATCHED_TIMEOUTS: u32 = 3;
 
 #[derive(Debug, Args)]
 pub(crate) struct TimeoutOptions {
@@ -56,12 +61,23 @@ struct TimeoutReport {
 
 pub(crate) fn run(output: Output, options: &TimeoutOptions) -> Result<Exit, Failure> {
     let (mut members, own): (Vec<Member>, usize) = all_files::survey(output, &options.common, is_of_timing)?;
-    let running: Vec<DetailedLinkReport> = ask(&mut members[own].shell, "link")?;
-    let mut links: Vec<u8> = link_name::resolve_all(&options.links, &running)?;
+    let reports: Vec<Vec<DetailedLinkReport>> =
+        SetupError::collect(members.iter_mut().map(|member| ask(&mut member.shell, "link")))?;
+    let running = &reports[own];
+    let mut links: Vec<u8> = link_name::resolve_all(&options.links, running)?;
     if links.is_empty() {
         links = members[own].config.links().iter().map(Link::id).collect();
     }
     let timing: Timing = options.timing;
+    let is_shortened = |link: &&DetailedLinkReport| {
+        links.contains(&link.id) && timing.timeout() < Duration::from_micros(link.deadline_us)
+    };
+    let shortened = members.iter().zip(&reports).flat_map(|(member, reports)| {
+        reports.iter().filter(is_shortened).flat_map(|link| round_trips(&member.name, link))
+    });
+    check_round_trips(timing, shortened)?;
+    let former: BTreeMap<u8, Timing> =
+        reports.iter().flatten().filter(is_shortened).map(|link| (link.id, timing_in_force(link))).collect();
     // The files that an interrupted run has edited have the next version already.
     let next_version = |member: &Member| {
         let mut chosen = member.config.links().iter().filter(|link| links.contains(&link.id()));
@@ -81,13 +97,21 @@ pub(crate) fn run(output: Output, options: &TimeoutOptions) -> Result<Exit, Fail
         config: edits[own].0.clone(),
         links,
     };
-    output.narrate(|_| plan_text(&members, own, (timing, &report.links), &running));
+    output.narrate(|_| plan_text(&members, own, (timing, &report.links), running));
     if !options.common.check {
         if !options.common.yes {
             confirm(output)?;
         }
+        // A loss counts against the new timeout only if the cluster was whole before.
+        let is_watched = !former.is_empty() && find_loss(&mut members)?.is_none();
         all_files::apply(output, &mut members, own, &edits)?;
-        wait(&mut members, &edits[own].1, options.common.wait.0)?;
+        let watch = is_watched.then(|| WATCH_TIME.max(WATCHED_TIMEOUTS * timing.timeout()));
+        if let Some(loss) = wait(&mut members, &edits[own].1, options.common.wait.0, watch)? {
+            output.narrate(|_| format!("{loss}; going back to the former timeout\n"));
+            let message = format!("with a timeout of {} ms, {loss}", report.timeout_ms);
+            let undone = undo(output, &mut members, (own, &edits), &former, options.common.wait.0);
+            return Err(undo_error(&message, undone, &former).into());
+        }
     }
     output.value(&report, |report, _| {
         if options.common.check {
@@ -108,6 +132,55 @@ fn is_of_timing(key: &str) -> bool {
 
 const fn timing_of(link: &Link) -> Timing {
     Timing { interval_us: link.interval_us(), count: link.count() }
+}
+
+fn timing_in_force(link: &LinkReport) -> Timing {
+    Timing { interval_us: u32::try_from(link.interval_us).unwrap_or(u32::MAX), count: link.count }
+}
+
+/// The median round trip between two nodes on a link.
+struct RoundTrip<'a> {
+    link: u8,
+    node: &'a str,
+    peer: &'a str,
+    time_ms: f64,
+}
+
+fn round_trips<'a>(node: &'a str, link: &'a LinkReport) -> impl Iterator<Item = RoundTrip<'a>> {
+    link.peers.iter().map(move |peer| RoundTrip {
+        link: link.id,
+        node,
+        peer: &peer.name,
+        time_ms: peer.round_trip_us.p50 / 1000.0,
+    })
+}
+
+/// Refuses a timing that the slowest of these paths cannot keep.
+fn check_round_trips<'a>(
+    timing: Timing,
+    paths: impl Iterator<Item = RoundTrip<'a>>,
+) -> Result<(), SetupError> {
+    let slowest = paths.max_by(|one, other| one.time_ms.total_cmp(&other.time_ms));
+    let Some(RoundTrip { link, node, peer, time_ms }) = slowest else { return Ok(()) };
+    // A lease counts from when its request left. It has to last until the next answer, even if one heartbeat is lost.
+    let fits =
+        |timing: &Timing| time_ms + 2.0 * f64::from(timing.interval_us) / 1000.0 <= timing.timeout_ms();
+    if fits(&timing) {
+        return Ok(());
+    }
+    let message = format!(
+        "a timeout of {} ms is too short for link {link}: the round trip from {node} to {peer} takes {time_ms:.1} ms; \
+         nothing was changed",
+        timing.timeout_ms()
+    );
+    let least = Timing::steps()
+        .find(fits)
+        .map_or("a longer timeout".to_owned(), |it| format!("at least {}", it.timeout_text()));
+    Err(SetupError::new(
+        ErrorKind::Refused,
+        message,
+        format!("use {least}; `ringbeat tune` finds a timeout that fits"),
+    ))
 }
 
 fn plan_text(
@@ -192,10 +265,74 @@ fn with_timing(
     Ok(file.to_string())
 }
 
-fn wait(members: &mut [Member], config: &Config, timeout: Duration) -> Result<(), SetupError> {
+/// What the first node has lost that lacks quorum or a member.
+fn find_loss(members: &mut [Member]) -> Result<Option<String>, SetupError> {
+    for member in members {
+        let quorum: QuorumReport = ask(&mut member.shell, "quorum")?;
+        if !quorum.quorate {
+            return Ok(Some(format!("{} has lost quorum", member.name)));
+        }
+        if let Some(absent) = quorum.nodes.iter().find(|node| !node.member) {
+            return Ok(Some(format!("{} has lost {}", member.name, absent.name)));
+        }
+    }
+    Ok(None)
+}
+
+/// Gives these links their former timing, in place of the files of `edits`.
+fn undo(
+    output: Output,
+    members: &mut [Member],
+    (own, edits): (usize, &[(String, Config)]),
+    former: &BTreeMap<u8, Timing>,
+    timeout: Duration,
+) -> Result<(), SetupError> {
+    // The daemons refuse a lower version.
+    let version = edits[own].1.cluster().version() + 1;
+    let restore = |member: &Member| {
+        former.iter().try_fold(
+            (member.text.clone(), member.config.clone()),
+            |(text, config), (link, timing)| {
+                all_files::checked(member, with_timing(&text, &config, (*timing, &[*link]), version))
+            },
+        )
+    };
+    let restored = SetupError::collect(members.iter().map(restore))?;
+    for (member, (text, _)) in members.iter_mut().zip(edits) {
+        member.text.clone_from(text);
+    }
+    all_files::apply(output, members, own, &restored)?;
+    wait(members, &restored[own].1, timeout, None).map(drop)
+}
+
+fn undo_error(loss: &str, undone: Result<(), SetupError>, former: &BTreeMap<u8, Timing>) -> SetupError {
+    let Err(error) = undone else {
+        let help = "`ringbeat tune` finds a timeout that fits; check the resources with `ringbeat mon -1`";
+        return SetupError::new(ErrorKind::NoQuorum, format!("{loss}; the change was undone"), help);
+    };
+    let longest = former.values().max_by_key(|timing| timing.timeout());
+    let help = longest.map_or_else(|| error.help.clone(), |timing| format!("run {}", timing.command()));
+    SetupError::new(ErrorKind::NoQuorum, format!("{loss}, and the former timeout is not back"), help)
+        .quoting(&error.to_string())
+}
+
+/// Waits until `config` is in force. With `watch`, it returns the first [loss](find_loss) until so long after that.
+fn wait(
+    members: &mut [Member],
+    config: &Config,
+    timeout: Duration,
+    watch: Option<Duration>,
+) -> Result<Option<String>, SetupError> {
     let names: Vec<&str> = config.nodes().iter().map(ringbeat_config::Node::name).collect();
     let mut problems: String = String::new();
+    let mut loss = None;
     let is_done: bool = poll::until::<SetupError>(timeout, POLL_INTERVAL, || {
+        if watch.is_some() {
+            loss = find_loss(members)?;
+        }
+        if loss.is_some() {
+            return Ok(true);
+        }
         problems.clear();
         for member in members.iter_mut() {
             if let Some(problem) = member::problem(&mut member.shell, config, &names)? {
@@ -210,7 +347,16 @@ fn wait(members: &mut [Member], config: &Config, timeout: Duration) -> Result<()
         Ok(problems.is_empty())
     })?;
     if is_done {
-        return Ok(());
+        let Some(watch) = watch.filter(|_| loss.is_none()) else { return Ok(loss) };
+        let mut first_view = None;
+        // A node may also drop out and rejoin between two polls.
+        let check = || {
+            let view = ask::<QuorumReport>(&mut members[0].shell, "quorum")?.view;
+            let has_changed = *first_view.get_or_insert_with(|| view.clone()) != view;
+            let blip = has_changed.then(|| "the nodes have lost each other for a moment".to_owned());
+            Ok(find_loss(members)?.or(blip))
+        };
+        return poll::retry_while(watch, POLL_INTERVAL, check, |loss| matches!(loss, Ok(None)));
     }
     let message: String =
         format!("the new timeout is configured, and not in force after {} s", timeout.as_secs());
@@ -241,6 +387,21 @@ mod tests {
         assert!(config.links().iter().all(|link| timing_of(link).to_string() == "lan"));
         assert_eq!(config.cluster().daemon_stall_ms(), 1000);
         assert!(Config::example().lines().take(5).all(|line| slow.contains(line)));
+    }
+
+    #[test]
+    fn a_timeout_must_cover_the_slowest_round_trip_and_two_intervals() {
+        let path = |(peer, time_ms)| RoundTrip { link: 1, node: "n1", peer, time_ms };
+        let check = |timeout| {
+            check_round_trips(
+                Timing::named(timeout).unwrap(),
+                [("n3", 70.0), ("n2", 0.03)].into_iter().map(path),
+            )
+        };
+        let error = check("50ms").unwrap_err();
+        assert!(error.to_string().contains("link 1: the round trip from n1 to n3 takes 70.0 ms"), "{error}");
+        assert!(error.help.starts_with("use at least 200ms"), "{}", error.help);
+        assert!(check("100ms").is_err() && check("120ms").is_ok());
     }
 
     #[test]
