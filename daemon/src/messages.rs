@@ -21,6 +21,7 @@ use ringbeat_core::node::admin::{RecoveryCause, Requester};
 use ringbeat_core::node::controller::{CheckResult, ClaimResult};
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
+use ringbeat_core::node::reload::ReloadRefusal;
 use ringbeat_core::policy::desired::Alert;
 use ringbeat_core::state::{Change, Entry, History, Outcome, ProposeError, StoreCondition};
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
@@ -89,7 +90,18 @@ pub struct Reload {
     /// It is only checked.
     pub dry_run: bool,
     /// Whether it was applied. After an error nothing has changed.
-    pub reply: oneshot::Sender<Result<(), String>>,
+    pub reply: oneshot::Sender<Result<(), ReloadFailure>>,
+}
+
+/// Why the main loop has not applied a [`Reload`].
+#[derive(Debug, thiserror::Error)]
+pub enum ReloadFailure {
+    /// The state of the cluster forbids it, perhaps only for a moment.
+    #[error(transparent)]
+    Refused(#[from] ReloadRefusal),
+    /// This host cannot carry it out.
+    #[error("{0}")]
+    Host(String),
 }
 
 /// A message for the ring thread.

@@ -5,10 +5,12 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ringbeat_config::{Config, KeyChange, ReloadPlan};
 use ringbeat_control::{ChangedKey, ErrorReply, Event, ReloadReport, code};
+use ringbeat_core::mutation::Mutation;
 use ringbeat_corosync::channel::{Update, UpdateSender};
 use ringbeat_mailbox::Sender;
 use tokio::sync::{Notify, oneshot};
@@ -16,8 +18,9 @@ use tokio::sync::{Notify, oneshot};
 use crate::corosync_conf::choose_again;
 use crate::frontend::events::EventHub;
 use crate::keys::{Keys, ROTATION_WAITS, fingerprint};
-use crate::messages::{MainMessage, Reload};
+use crate::messages::{MainMessage, Reload, ReloadFailure};
 use crate::state::validation::ProposalValidator;
+use crate::sys::clock::boot_ns;
 use crate::{discovery, logging, source};
 
 /// The name of a new cluster key in a report.
@@ -111,12 +114,22 @@ impl Reloader {
         }
     }
 
+    /// Waits for the end of an earlier change.
     fn ask_main_loop(&self, config: &Arc<Config>, text: &str, dry_run: bool) -> Result<(), ErrorReply> {
-        let (reply, answer) = oneshot::channel();
-        let reload = Reload { config: Arc::clone(config), text: text.to_owned(), dry_run, reply };
-        self.main.send(MainMessage::Reload(Box::new(reload)));
-        let answer = answer.blocking_recv().unwrap_or_else(|_| Err("the daemon is stopping".to_owned()));
-        answer.map_err(|why| ErrorReply::new(code::WRONG_STATE, why))
+        let (asked_ns, refused) = (boot_ns(), |why: String| ErrorReply::new(code::WRONG_STATE, why));
+        loop {
+            let (reply, answer) = oneshot::channel();
+            let reload = Reload { config: Arc::clone(config), text: text.to_owned(), dry_run, reply };
+            self.main.send(MainMessage::Reload(Box::new(reload)));
+            let answer = answer.blocking_recv().map_err(|_| refused("the daemon is stopping".to_owned()))?;
+            if let Err(ReloadFailure::Refused(refusal)) = &answer
+                && let Some(pause_ns) = refusal.retry_in_ns(boot_ns() - asked_ns, Mutation::None)
+            {
+                std::thread::sleep(Duration::from_nanos(pause_ns));
+            } else {
+                return answer.map_err(|failure| refused(failure.to_string()));
+            }
+        }
     }
 
     fn apply(&self) -> Result<ReloadReport, ErrorReply> {

@@ -113,6 +113,8 @@ pub enum Mutation {
     NeverJoint,
     /// A change is done as soon as it has begun.
     PartedEarly,
+    /// A reload that follows a change or a start closely is refused.
+    ReloadImpatient,
     /// One of two nodes removes the other, which is not known to be down.
     HalfShrinks,
     /// What the quorum device said of one view counts for the next.

@@ -14,7 +14,7 @@ use crate::agreed::{config_id, config_id_at, digest_of, version_of};
 use crate::carrier::Downcheck;
 use crate::electorate::{Kept, renumbered};
 use crate::failover::roster_of;
-use crate::messages::{Reload, RingMessage};
+use crate::messages::{Reload, ReloadFailure, RingMessage};
 use crate::stop;
 
 /// A reload that waits for the disk.
@@ -36,7 +36,7 @@ impl Runtime {
         }
         let prepared = self.check_reload(&reload.config).and_then(|()| {
             let record = self.files.electorate.reloaded(&self.info.config, &reload.config, &reload.text);
-            record.map_err(|error| error.to_string())
+            record.map_err(|error| ReloadFailure::Host(error.to_string()))
         });
         match prepared {
             Ok(_) if reload.dry_run => drop(reload.reply.send(Ok(()))),
@@ -86,25 +86,26 @@ impl Runtime {
         let _ = reload.reply.send(result);
     }
 
-    fn check_reload(&self, config: &Config) -> Result<(), String> {
+    fn check_reload(&self, config: &Config) -> Result<(), ReloadFailure> {
         if self.reloading.is_some() {
-            return Err("another reload is waiting for the disk; check the state directory".to_owned());
+            let text = "another reload is waiting for the disk; check the state directory";
+            return Err(ReloadFailure::Host(text.to_owned()));
         }
         let (loaded, store) = (&self.info.config, self.threads.ring.state().condition().standing);
         let in_force = settings(self.files.electorate.outgoing().map_or(loaded, |(before, _)| before));
         let node = RunningNode { loaded: settings(loaded), in_force, supervisor: &self.supervisor, store };
-        node.check(&settings(config), self.now_ns).map_err(|error| error.to_string())?;
-        self.links.check(loaded, config, &self.kernel)?;
+        node.check(&settings(config), self.now_ns)?;
+        self.links.check(loaded, config, &self.kernel).map_err(ReloadFailure::Host)?;
         let check =
             |address| self.floating.check_new(address, || self.address_port.interfaces.check_free(address));
         let is_checked = config_id(config) != config_id(loaded) && !config.own().witness();
         let mut addresses = config.services().iter().filter(|_| is_checked).map(Service::address);
-        addresses.try_for_each(check).map_err(|error| error.to_string())
+        addresses.try_for_each(check).map_err(|error| ReloadFailure::Host(error.to_string()))
     }
 
-    fn apply(&mut self, config: Arc<Config>, record: Kept) -> Result<(), String> {
+    fn apply(&mut self, config: Arc<Config>, record: Kept) -> Result<(), ReloadFailure> {
         self.check_reload(&config)?;
-        self.links.reconfigure(&config, &mut self.kernel)?;
+        self.links.reconfigure(&config, &mut self.kernel).map_err(ReloadFailure::Host)?;
         stop::extend_watchdog(config.cluster().daemon_stall_ms());
         self.downcheck = Downcheck::new(config.ring().totem().downcheck_ms);
         self.events.learn_names(&config);
@@ -120,7 +121,7 @@ impl Runtime {
         self.follow_addresses();
         self.follow_links();
         self.look_at_carriers();
-        result.map_err(|error| error.to_string())
+        result.map_err(|error| ReloadFailure::Refused(error.into()))
     }
 
     fn publish(&mut self, config: Arc<Config>) {

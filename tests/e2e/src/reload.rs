@@ -13,7 +13,7 @@ use crate::{
         expect::{PATIENCE, client, edge, link, quiet, status, wait},
         floating_ip::{LONG, patient},
         holder_watch::{NAMES, Serving, WATCHED},
-        node_config::{configure, hand_over, is_done, reload},
+        node_config::{configure, hand_over, is_done},
     },
 };
 
@@ -24,6 +24,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "reload/links", needs: ALL, timeout: LONG, run: links },
     Test { name: "reload/profile", needs: ALL, timeout: LONG, run: profile },
     Test { name: "reload/addresses", needs: ALL, timeout: LONG, run: addresses },
+    Test { name: "reload/back_to_back", needs: ALL, timeout: LONG, run: back_to_back },
     Test { name: "reload/interrupted", needs: ALL, timeout: LONG, run: interrupted },
 ];
 const OTHER: &str = "10.78.0.101/24";
@@ -52,7 +53,7 @@ fn votes(ctx: &mut Ctx) -> Result<()> {
         for name in names {
             let node = lab.node(name)?;
             configure(&node, |_| text.to_owned())?;
-            reload(&node)?;
+            ringbeat(&node, "reload", 0)?;
         }
         Ok(())
     };
@@ -139,6 +140,21 @@ fn addresses(ctx: &mut Ctx) -> Result<()> {
     cluster.finish()
 }
 
+/// A script makes the next change while the last one is in its joint quorum.
+fn back_to_back(ctx: &mut Ctx) -> Result<()> {
+    let mut cluster = Serving::start(ctx, 3)?;
+    cluster.keeps_gate = false;
+    cluster.write(|settings| settings.addresses.insert(0, OTHER))?;
+    for node in cluster.lab.nodes() {
+        ringbeat(&node, "reload", 0)?;
+    }
+    let n1 = cluster.lab.node("n1")?;
+    wait("the change has begun", || Ok(client(&n1)?.quorum()?.change.is_none_or(|it| it.stage == "joint")))?;
+    cluster.write(|settings| settings.addresses = vec![WATCHED])?;
+    cluster.reload("- address.10.78.0.101/24")?;
+    cluster.finish()
+}
+
 /// A daemon crashes in the middle of a change of addresses and lease length, and goes on with it.
 fn interrupted(ctx: &mut Ctx) -> Result<()> {
     let mut cluster = Serving::start(ctx, 3)?;
@@ -149,7 +165,7 @@ fn interrupted(ctx: &mut Ctx) -> Result<()> {
     ctx.step("n2 crashes when it is ready");
     cluster.write(|it| (it.nodes, it.profile, it.addresses) = (3, "wan", vec![OTHER, WATCHED]))?;
     let (n1, n2) = (cluster.lab.node("n1")?, cluster.lab.node("n2")?);
-    reload(&n2)?;
+    ringbeat(&n2, "reload", 0)?;
     ensure!(hand_over(&n2).is_err(), "a graceful restart between two address lists");
     n2.kill()?;
     wait("n2 is out", || Ok(client(&n1)?.quorum()?.total_votes == 2))?;

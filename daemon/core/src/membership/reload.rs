@@ -54,7 +54,9 @@ pub enum ReloadError {
     Unconfirmed,
     #[error("the previous change is still in progress; reload again when `ringbeat quorum` shows none")]
     InProgress,
-    #[error("the membership has not settled since the last change or start; reload again in a moment")]
+    #[error(
+        "the ring has not formed since the last change or start; see `ringbeat doctor`, and reload again"
+    )]
     Unsettled,
     #[error("ringbeatd is stopping or restarting, or another machine has this node's id")]
     Inactive,

@@ -5,8 +5,14 @@ use thiserror::Error;
 use super::controller::Roster;
 use super::supervisor::Supervisor;
 use crate::membership::{ReloadError, VoterOverlap};
+use crate::mutation::Mutation;
 use crate::quorum::Voters;
 use crate::state::Standing;
+
+/// A reload waits so long for the change before it, in ns. That covers a joint quorum and the moves of a full list of gates.
+const WAIT_NS: u64 = 10_000_000_000;
+/// Between two attempts, in ns.
+const RETRY_NS: u64 = 10_000_000;
 
 /// What the refusals need to know of a node configuration.
 #[derive(Clone, Debug)]
@@ -64,6 +70,17 @@ pub enum ReloadRefusal {
     /// Until then, the nodes that have the cluster configuration could all be voted out.
     #[error("cannot change nodes or votes until the cluster configuration is settled; see `ringbeat doctor`")]
     StoreUnsettled,
+}
+
+impl ReloadRefusal {
+    /// The pause before the next attempt, in ns; none if the refusal is final. `waited_ns` counts from the request.
+    pub fn retry_in_ns(&self, waited_ns: u64, mutation: Mutation) -> Option<u64> {
+        let ends_by_itself = matches!(
+            self,
+            Self::Membership(ReloadError::InProgress | ReloadError::Unsettled) | Self::StoreUnsettled
+        );
+        (ends_by_itself && waited_ns < WAIT_NS && mutation != Mutation::ReloadImpatient).then_some(RETRY_NS)
+    }
 }
 
 /// A running daemon.

@@ -156,6 +156,7 @@ pub(crate) enum Event {
     },
     Reload {
         slot: u8,
+        attempt: reload::ReloadAttempt,
     },
     Above(Happening),
     /// A program does something.
@@ -375,7 +376,7 @@ impl World {
     fn happen(&mut self, event: Event) {
         let (slot, session) = match event {
             Event::Above(happening) => return self.happens(happening),
-            Event::Reload { slot } => return self.reload(slot),
+            Event::Reload { slot, attempt } => return self.try_reload(slot, attempt),
             Event::Statements => return self.statement_round(),
             Event::Talk => return self.talk(),
             Event::Reply { slot } => return self.reply(slot),

@@ -15,9 +15,10 @@ use ringbeat_lab::{
 };
 
 use super::{
+    commands::ringbeat,
     expect::{LAN_INTERVAL_MS, PATIENCE, client, quiet, status, wait, wait_or_broken},
     floating_ip::holder,
-    node_config::{configure, hand_over, is_done, reload},
+    node_config::{configure, hand_over, is_done},
     resources::{double, runs_on},
 };
 use crate::{Broken, Ctx};
@@ -187,7 +188,7 @@ impl Serving {
     /// Reloads the first three nodes, with a pause in which they differ, and waits for the end of the change.
     pub(crate) fn reload(&self, key: &str) -> Result<()> {
         for name in &NAMES[..3] {
-            let printed = reload(&self.lab.node(name)?)?;
+            let printed = ringbeat(&self.lab.node(name)?, "reload", 0)?;
             ensure!(printed.contains(key) && !printed.contains("need a restart"), "{name}: {printed}");
             if *name == "n1" {
                 quiet();

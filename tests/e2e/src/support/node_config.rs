@@ -6,7 +6,6 @@ use anyhow::{Result, ensure};
 use ringbeat_control::QuorumReport;
 use ringbeat_lab::{Lab, Node, ProcessState, StartOptions};
 
-use super::commands::{command, ringbeat};
 use super::expect::{PATIENCE, client, status, wait};
 
 /// Writes another configuration for a node; it takes effect at its next start.
@@ -67,14 +66,4 @@ pub(crate) fn is_done(lab: &Lab, names: &[&str], votes: u32) -> Result<()> {
         })?;
     }
     Ok(())
-}
-
-/// Runs `ringbeat reload`, which must succeed, and returns what it printed.
-///
-/// The daemon refuses a change that follows another within milliseconds. Only that refusal is waited out.
-pub(crate) fn reload(node: &Node<'_>) -> Result<String> {
-    wait("the last change has settled", || {
-        Ok(!command(node, &["reload", "--check"])?.1.contains("the membership has not settled"))
-    })?;
-    ringbeat(node, "reload", 0)
 }
