@@ -115,6 +115,8 @@ pub enum Mutation {
     PartedEarly,
     /// A reload that follows a change or a start closely is refused.
     ReloadImpatient,
+    /// A shutdown does not wait for the end of a joint quorum that needs its node.
+    LeftWhileJoint,
     /// One of two nodes removes the other, which is not known to be down.
     HalfShrinks,
     /// What the quorum device said of one view counts for the next.

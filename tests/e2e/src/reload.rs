@@ -80,9 +80,14 @@ fn votes(ctx: &mut Ctx) -> Result<()> {
     wait("the store is settled", || is_settled(&cluster.lab))?;
     let said = client(&cluster.lab.node("n1")?)?.quorum()?;
     ensure!(said.quorum == 1, "{said:?}");
-    ctx.step("n2 goes on alone");
-    cluster.lab.node("n1")?.stop(PATIENCE)?;
+    ctx.step("n1 shuts down during the next change, and n2 goes on alone");
+    cluster.settings.version = 4;
+    reload(&cluster.lab, &NAMES[..2], &(cluster.settings.text() + "\n[quorum]\ntwo_node = true\n"))?;
     let n2 = cluster.lab.node("n2")?;
+    wait("the change has begun", || Ok(client(&n2)?.quorum()?.change.is_none_or(|it| it.stage == "joint")))?;
+    cluster.lab.node("n1")?.stop(LONG)?;
+    let said = client(&n2)?.quorum()?;
+    ensure!(said.quorate && said.change.is_none(), "n1 has left too early: {said:?}");
     wait("n2 has the address", || Ok(status(&n2)?.addresses.iter().all(|it| it.here == "open")))?;
     cluster.watch.judge(cluster.lab)
 }

@@ -168,6 +168,26 @@ impl Membership {
         })
     }
 
+    /// Whether some node may count by the joint quorum. Others may have installed a joint view that this node has only announced.
+    pub(super) fn has_change_begun(&self) -> bool {
+        let Some(&Change { ids: [_, joint, _], .. }) = self.underway.as_ref() else { return false };
+        let mut rows = bits(self.company).filter_map(|slot| self.row(slot));
+        self.announced.view.config() == joint || rows.any(|row| row.config == joint)
+    }
+
+    /// Whether the other members have a joint quorum only with this node. A joint quorum knows no sole survivor.
+    pub fn is_needed_by_joint_quorum(&self) -> bool {
+        let members = self.installed.view.members & self.company;
+        let others = members & !(1 << self.config.own);
+        let needs_own = |change: &Change| change.is_joint_quorum(members) && !change.is_joint_quorum(others);
+        others != 0 && self.has_change_begun() && self.underway.as_ref().is_some_and(needs_own)
+    }
+
+    /// Whether this node is one of two voters, and the other one is a member that it hears.
+    pub fn is_with_partner(&self) -> bool {
+        self.partner().is_some_and(|slot| (self.installed.view.members & self.company) >> slot & 1 == 1)
+    }
+
     fn can_begin(&self, change: &Change) -> bool {
         let is_survivor = self.is_proven_survivor() || self.mutation == Mutation::HalfShrinks;
         change.overlap.allows_change(is_survivor || change.stage == Stage::Joint)

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::choice::bits;
 use super::electorate::{Confirmation, Electorate};
-use super::joint::{Change, joint_id};
+use super::joint::Change;
 use super::{Announcement, Config, Input, Membership, NOBODY, ResourceConfig, witnesses};
 use crate::quorum::Voters;
 
@@ -73,14 +73,7 @@ impl Membership {
         if !self.is_confirmed() && !is_renumbered {
             return Err(ReloadError::Unconfirmed);
         }
-        let Some(before) = self.config.outgoing.as_ref().filter(|_| self.underway.is_some()) else {
-            return Ok(());
-        };
-        // Other nodes may have installed a joint view that this one has only announced.
-        let joint = joint_id(before.config_version as u32, self.config.config_version as u32);
-        let mut rows = bits(self.company).filter_map(|slot| self.row(slot));
-        let has_begun = self.announced.view.config() == joint || rows.any(|row| row.config == joint);
-        if has_begun { Err(ReloadError::InProgress) } else { Ok(()) }
+        if self.has_change_begun() { Err(ReloadError::InProgress) } else { Ok(()) }
     }
 
     /// Applies a configuration that [`Self::check_reload`] has allowed and that is on disk.

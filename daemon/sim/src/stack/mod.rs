@@ -23,6 +23,7 @@ mod protection;
 mod readiness;
 mod rehearsals;
 mod released_status;
+mod reloads;
 mod restarts;
 mod saved_state;
 mod scenes;

@@ -290,11 +290,7 @@ impl Supervisor {
             is_changing_nodes: self.membership.underway().is_some(),
         };
         self.watchdog.tick(conditions, now_ns, &mut self.outputs);
-        if self.shutdown.has_begun() && self.is_handing_over(now_ns) {
-            self.shutdown.exit_at_ns.get_or_insert(now_ns);
-        } else if self.shutdown.may_leave(now_ns) {
-            self.leave(kernel, now_ns);
-        }
+        self.continue_shutdown(kernel, now_ns);
         self.report_running();
         self.admission.poll(&self.membership, kernel, &mut self.outputs);
         if self.shutdown.exit_at_ns.is_some_and(|at_ns| kernel.now_ns() >= at_ns) {

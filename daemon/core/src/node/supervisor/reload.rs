@@ -141,15 +141,21 @@ impl Supervisor {
             .collect();
         let blip_timeout_ns = previous.map_or(0, |previous| previous.blip_timeout_ns).max(*blip_timeout_ns);
         let mute_ns = previous.map_or(0, |previous| previous.mute_ns).max(membership.mute_ns);
-        let slowest_ns = links.iter().map(|link| link.interval_ns).max();
+        // Until the change is done, some peers may have only the outgoing timing, and membership waits for their heartbeats.
+        let outgoing = previous.filter(|previous| previous.terms.lease_us == self.membership.lease_us());
+        let slowest_ns =
+            outgoing.map_or(&links, |previous| &previous.links).iter().map(|link| link.interval_ns).max();
         let interval_ns = slowest_ns.filter(|_| previous.is_some()).unwrap_or(membership.interval_ns);
         links.iter().for_each(|link| kernel.set_timing(link));
         self.detector.set_timing(&links, blip_timeout_ns);
         self.membership.set_pace(interval_ns, mute_ns, blip_timeout_ns);
     }
 
-    /// The change is done, and its address list is in force.
+    /// The change is done, and its lease length and address list are in force.
     pub(super) fn switch_list(&mut self, kernel: &mut impl Kernel) {
+        if self.has_interim_timing() {
+            self.apply_timing(kernel);
+        }
         if let Some(terms) = self.config.other_list() {
             let source = |new| terms.positions.iter().position(|it| *it == Some(new));
             let sources: Vec<_> = (0..self.config.membership.resources.len() as u8).map(source).collect();

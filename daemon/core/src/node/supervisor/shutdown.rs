@@ -3,9 +3,15 @@
 use ringbeat_common::frame::flags;
 use ringbeat_common::lease::PROMISE_QUARTERS;
 
+use super::{Kernel, Supervisor};
+use crate::mutation::Mutation;
+
 /// A stopping node waits so long for its next action or its release, in ns. What still runs then stays behind a closed gate,
 /// and the other nodes see a lost node.
 const RELEASE_TIMEOUT_NS: u64 = 60_000_000_000;
+/// A node without resources waits so long for the end of a change of the node configuration, in ns. A change takes 5.5 s at most,
+/// unless a disk hangs.
+const CHANGE_TIMEOUT_NS: u64 = 8_000_000_000;
 /// Heartbeats say "leaving" for at least so many ns, and so many intervals.
 const LEAVE_MIN_NS: u64 = 50_000_000;
 const LEAVE_INTERVALS: u64 = 3;
@@ -21,6 +27,27 @@ pub(super) struct Shutdown {
     pub(super) exit_at_ns: Option<u64>,
     /// The end of an announced graceful restart; 0 for none.
     pub(super) handover_until_ns: u64,
+}
+
+impl Supervisor {
+    /// Ends the daemon's part in the cluster, once a shutdown or a graceful restart has nothing left to wait for.
+    pub(super) fn continue_shutdown(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
+        if self.shutdown.has_begun() && self.is_handing_over(now_ns) {
+            self.shutdown.exit_at_ns.get_or_insert(now_ns);
+        } else if self.shutdown.may_leave(now_ns)
+            && !(self.is_needed_by_change() && self.shutdown.waits_for_change(now_ns))
+        {
+            self.leave(kernel, now_ns);
+        }
+    }
+
+    /// Whether the other members would lose their quorum without this node now, and might not once a change is over.
+    fn is_needed_by_change(&self) -> bool {
+        // The partner ends the change by its own clock. It can be the sole survivor once its store has seen a view of the new voters.
+        let has_just_ended = self.config.previous.is_some() && self.membership.underway().is_none();
+        (self.membership.is_needed_by_joint_quorum() || has_just_ended && self.membership.is_with_partner())
+            && self.mutation != Mutation::LeftWhileJoint
+    }
 }
 
 impl Shutdown {
@@ -40,6 +67,12 @@ impl Shutdown {
     pub(super) fn may_leave(&self, now_ns: u64) -> bool {
         self.exit_at_ns.is_none()
             && self.release_by_ns.is_some_and(|by_ns| self.is_released || now_ns >= by_ns)
+    }
+
+    /// Shortens the wait to that for a change, and returns whether time is left. A second signal ends this wait too.
+    fn waits_for_change(&mut self, now_ns: u64) -> bool {
+        self.release_by_ns = self.release_by_ns.map(|by_ns| by_ns.min(now_ns + CHANGE_TIMEOUT_NS));
+        self.release_by_ns.is_some_and(|by_ns| now_ns < by_ns)
     }
 
     /// The gates have just been closed. The daemon stays until its last grant has expired.

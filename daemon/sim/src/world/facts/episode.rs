@@ -52,10 +52,8 @@ impl World {
         let leaving = self.slots(|slot| self.nodes[usize::from(slot)].daemon.is_leaving);
         // A node that shuts down may take the quorum along at any moment.
         let awaits_recovery = self.upper.machines.iter().any(|it| it.disk > 0 && !it.record.has_vote);
-        // A joint quorum knows no survivor.
-        let is_joint = || self.nodes.iter().any(|node| node.disk.record.outgoing().is_some());
         let has_quorum = leaving == 0
-            || self.pair().is_some() && !is_joint() && !Exemption::LostStore.excuses(awaits_recovery)
+            || self.pair().is_some() && !Exemption::LostStore.excuses(awaits_recovery)
             || self.plan.has_quorum(common & !leaving);
         let ignores_quorum =
             self.facts.desired().is_some_and(|it| it.cluster.no_quorum_policy == NoQuorumPolicy::Ignore);

@@ -67,8 +67,12 @@ pub(super) fn find(world: &World) -> Vec<Partition> {
     let (facts, is_two_node) = (&world.facts, world.plan.two_node);
     let is_availability_first = world.pair().is_some()
         && facts.desired().is_some_and(|it| it.cluster.is_availability_first(is_two_node));
-    // A joint quorum knows no survivor, and no `two_node`.
-    let settled = world.slots(|slot| world.nodes[usize::from(slot)].disk.record.outgoing().is_none());
+    // A joint quorum knows no survivor, and no `two_node`. It needs the next configuration on all nodes, and a clean shutdown waits
+    // for its end.
+    let may_be_joint = world.nodes.iter().all(|node| node.disk.is_next)
+        && !world.nodes.iter().any(|node| node.daemon.is_leaving);
+    let settled =
+        world.slots(|slot| !may_be_joint || world.nodes[usize::from(slot)].disk.record.outgoing().is_none());
     let sole = (world.survivors() | facts.pair.outlived) & settled;
     let partition = |members: u64| {
         let is_alone = bits(members).all(|slot| facts.network.heard[usize::from(slot)] == 1 << slot);
