@@ -26,6 +26,7 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::{Config, ConfigError, Service};
 use ringbeat_core::limits::ELECTORATES_KEPT;
 use ringbeat_core::membership::electorate::{Electorate, Mark, Record, Standing, Tenure, Unsafe};
+use ringbeat_core::mutation::Mutation;
 use thiserror::Error;
 
 pub use self::version::{automatic_version, renumbered};
@@ -96,12 +97,6 @@ pub enum ElectorateError {
          the current one on every node (`config_version` in a corosync.conf)"
     )]
     Left,
-    /// Two changes of different kinds.
-    #[error(
-        "nodes, votes or quorum options changed together with [[address]] entries or the lease length (the \
-         detection timeout of the slowest link); make one change at a time"
-    )]
-    Mixed,
     /// An older build left no copy of it.
     #[error(
         "nodes, votes or quorum options changed, but {path} does not record the previous configuration; \
@@ -257,8 +252,7 @@ impl Kept {
         })
     }
 
-    /// The record after a reload from `running` to `config`, not written yet. Unlike a start, a reload also changes the lease length
-    /// and the addresses by joint quorum.
+    /// The record after a reload from `running` to `config`, not written yet.
     pub fn reloaded(&self, running: &Config, config: &Config, text: &str) -> Result<Self, ElectorateError> {
         let (next, before) = (electorate_of(config), self.outgoing.as_ref().unwrap_or(running));
         if self.record.is_change(&next) && config.cluster().version() < before.cluster().version() {
@@ -367,36 +361,35 @@ fn start(
     known: Option<&Config>,
     path: &Path,
 ) -> Result<Record, ElectorateError> {
-    let in_force = record.in_force().filter(|in_force| *in_force != next && record.is_change(next)).cloned();
-    let is_same = in_force.as_ref().is_some_and(|in_force| in_force.counts_like(next));
-    let is_alike = known
-        .is_some_and(|known| (known.lease_us(), known.services()) == (config.lease_us(), config.services()));
     let has_parted = record.outgoing().is_some_and(|(_, has_parted)| has_parted);
-    // A record forgets what is long over; versions that only rise do not.
-    let is_older = known.is_some_and(|known| config.cluster().version() < known.cluster().version());
-    if in_force.is_some() && !has_parted && record.is_confirmed() && is_alike && is_older {
-        return Err(ElectorateError::Left);
-    }
-    if in_force.is_some() && !has_parted && !(is_alike && record.is_confirmed()) {
-        if is_same {
-            // Nothing that votes rest on. Nodes that differ in it share no view, so it cannot come by a joint quorum.
+    let in_force =
+        record.in_force().filter(|in_force| *in_force != next && record.is_change(next) && !has_parted);
+    let Some(has_same_voters) = in_force.map(|in_force| in_force.counts_like(next)) else {
+        return record.start(next).map_err(|error| refusal(error, path));
+    };
+    let started = match known {
+        // Without a copy of the configuration in force, this node cannot go on by it.
+        None if has_same_voters => {
             record.rename(next);
-            return Ok(record);
+            Ok(record)
         }
-        // In a corosync.conf the timeout follows from the number of nodes. There is no graceful restart, so this equals a reload.
-        let is_as_reload = config.corosync().is_some()
-            && !is_older
-            && known.is_some_and(|known| known.services() == config.services());
-        if record.is_confirmed() && !is_as_reload {
-            let path = path.to_owned();
-            return Err(if known.is_some() {
-                ElectorateError::Mixed
+        None if record.is_confirmed() => return Err(ElectorateError::Unknown { path: path.to_owned() }),
+        None => record.start(next),
+        Some(known) => {
+            let has_same_terms =
+                (known.lease_us(), known.services()) == (config.lease_us(), config.services());
+            // A record forgets what is long over; versions that only rise do not.
+            let is_older = record.is_confirmed() && config.cluster().version() < known.cluster().version();
+            if is_older && (has_same_terms || !has_same_voters) {
+                Err(Unsafe::Left)
+            } else if has_same_terms && record.is_confirmed() {
+                record.start(next)
             } else {
-                ElectorateError::Unknown { path }
-            });
+                record.start_with_terms(next, Mutation::None)
+            }
         }
-    }
-    record.start(next).map_err(|error| refusal(error, path))
+    };
+    started.map_err(|error| refusal(error, path))
 }
 
 fn refusal(error: Unsafe, path: &Path) -> ElectorateError {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::{Cluster, Config, CorosyncConfig, Node, RingConfig};
+use crate::{Cluster, Config, CorosyncConfig, Link, Node, Profile, RingConfig};
 
 /// A key, or a whole `[[link]]`, `[[node]]` or `[[address]]`, that differs between two configurations.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +95,12 @@ impl Config {
             .any(|key| self.cmap_value(key) != other.cmap_value(key))
             || *self
                 != Self { logging: self.logging.clone(), corosync: self.corosync.clone(), ..other.clone() }
+    }
+
+    /// Whether `other` has the same links, whatever their timing.
+    pub fn has_links_of(&self, other: &Self) -> bool {
+        let untimed = |link: &Link| Link { profile: Profile::Lan, interval_us: 0, count: 0, ..link.clone() };
+        self.links.iter().map(untimed).eq(other.links.iter().map(untimed))
     }
 
     /// The differences in effective values, so a new profile also lists the timers that follow from it.

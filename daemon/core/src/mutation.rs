@@ -117,6 +117,8 @@ pub enum Mutation {
     ReloadImpatient,
     /// A shutdown does not wait for the end of a joint quorum that needs its node.
     LeftWhileJoint,
+    /// A daemon that starts with another lease length or address list uses it at once.
+    TermsAtStart,
     /// One of two nodes removes the other, which is not known to be down.
     HalfShrinks,
     /// What the quorum device said of one view counts for the next.

@@ -138,14 +138,33 @@ fn what_was_before_is_in_force_until_the_change_is_done() {
 }
 
 #[test]
-fn what_is_no_matter_of_votes_changes_by_itself() {
+fn a_start_with_other_terms_is_a_change_like_any_other() {
     let disk = Disk::new();
-    disk.run(&disk.text(1, 3, ""));
-    let kept = disk.open(&disk.text(2, 3, ADDRESS)).expect("an address");
-    assert!(kept.outgoing().is_none() && kept.standing().confirmed && kept.before().is_empty());
-    assert!(matches!(disk.open(&disk.text(2, 4, ADDRESS)), Err(ElectorateError::Mixed)));
-    // All else can go the same way as votes.
-    assert!(disk.open(&disk.text(2, 3, "")).expect("a version").outgoing().is_some());
+    let slow = |text: String| text.replace("[[link]]\n", "[[link]]\nprofile = \"wan\"\n");
+    let first = disk.text(1, 3, "");
+    disk.run(&first);
+    for text in [
+        disk.text(2, 3, ""),
+        disk.text(1, 3, ADDRESS),
+        slow(disk.text(2, 3, "")),
+        slow(disk.text(2, 4, ADDRESS)),
+    ] {
+        let kept = disk.open(&text).expect("a change");
+        let in_force = kept.outgoing().map(|(before, has_parted)| (before.cluster().version(), has_parted));
+        assert_eq!(in_force, Some((1, false)), "{text}");
+        assert_eq!(kept.goes_on(), !text.contains(ADDRESS), "{text}");
+    }
+    disk.run(&slow(disk.text(2, 3, "")));
+    assert!(disk.open(&first).expect("a restored file").outgoing().is_some());
+    assert!(matches!(disk.open(&disk.text(1, 4, "")), Err(ElectorateError::Left)));
+}
+
+#[test]
+fn terms_that_were_never_in_force_are_replaced_at_once() {
+    let disk = Disk::new();
+    disk.open(&disk.text(1, 3, "")).expect("new").write().expect("written");
+    let kept = disk.open(&disk.text(1, 3, ADDRESS)).expect("corrected");
+    assert!(kept.outgoing().is_none() && kept.standing().sole);
 }
 
 #[test]

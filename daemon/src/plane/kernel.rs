@@ -203,9 +203,9 @@ impl KernelPlane {
     fn adoptable(&self, before: &[u32]) -> Option<(u64, u64)> {
         let identity = self.identity;
         let (node, latch) = (self.node.copy(0), self.latch());
+        // The deadlines may differ: a view names its lease length, and this daemon goes on by the one in force.
         let fits = self.gates.found_pins
-            // The same version has the same lease. Its deadlines differ while a reload changes them.
-            && self.link_table.has(&self.links, node.config_version == identity.config_version)
+            && self.link_table.has(&self.links)
             && latch.state == self.gates.state_after_handover()
             && boot_ns() + latch::ADOPT_LEAST_NS < latch.handover_until_ns
             && self.lease().can_go_on()

@@ -31,12 +31,9 @@ impl LinkTable {
         Self { links, addresses: Mutex::new(addresses), lower: Mutex::new(lower) }
     }
 
-    /// Whether it has exactly these links, on whatever interfaces, and with whatever deadlines if `any_deadline`.
-    pub(super) fn has(&self, links: &[PlaneLink], any_deadline: bool) -> bool {
-        (0..LINKS_MAX).all(|id| {
-            let (there, (port, deadline_ns)) = (self.links.copy(id), entry(links, id));
-            u64::from(there.port) == port && (any_deadline || there.deadline_ns == deadline_ns)
-        })
+    /// Whether it has exactly these links, on whatever interfaces, and with whatever deadlines.
+    pub(super) fn has(&self, links: &[PlaneLink]) -> bool {
+        (0..LINKS_MAX).all(|id| u64::from(self.links.copy(id).port) == entry(links, id).0)
     }
 
     /// Writes ports and deadlines. The port opens a link, so it comes last.

@@ -115,7 +115,7 @@ impl SuccessorCheck {
             ("the cluster's name", old.name() != new.name()),
             ("the datapath", old.datapath() != new.datapath()),
             ("the state or control path", (old.state(), old.control()) != (new.state(), new.control())),
-            ("a link", running.links() != next.links()),
+            ("a link", !running.has_links_of(&next)),
             ("an [[address]]", running.services() != next.services()),
             ("this node's id", running.own().id() != next.own().id()),
             ("this node's address", running.own().addresses() != next.own().addresses()),

@@ -269,7 +269,9 @@ fn desired(ctx: &mut Ctx) -> Result<()> {
 
 /// What a node must not start with, and what it starts with and cannot begin.
 fn refused(ctx: &mut Ctx) -> Result<()> {
-    let lab = ctx.running(ctx.spec())?;
+    let lab = Lab::up(ctx.spec())?;
+    lab.nodes().try_for_each(|node| configure(&node, |text| version(text, 1, 2)))?;
+    lab.start_all()?;
     is_done(&lab, &OLD, 3)?;
     let n1 = lab.node("n1")?;
     let plain = fs::read_to_string(n1.etc().join("ringbeat.toml"))?;
@@ -283,12 +285,13 @@ fn refused(ctx: &mut Ctx) -> Result<()> {
         ensure!(log.contains(why), "{log}");
         Ok(())
     };
-    ctx.step("votes and addresses at once");
-    let both = version(&plain, 1, 2).replacen("votes = 1", "votes = 2", 1);
+    ctx.step("other votes under an earlier version");
+    refuses(version(&plain, 2, 1).replacen("votes = 1", "votes = 2", 1), "has been superseded")?;
+    ctx.step("votes and addresses that the others have not heard of");
     let address = "[[address]]\naddress = \"10.78.0.101/24\"\ninterface = \"svc0\"\n\n[[address]]";
-    refuses(both.replacen("[[address]]", address, 1), "one change at a time")?;
-    ctx.step("votes that the others have not heard of");
-    configure(&n1, |_| version(&plain, 1, 2).replacen("votes = 1", "votes = 0", 1))?;
+    let both =
+        version(&plain, 2, 3).replacen("votes = 1", "votes = 0", 1).replacen("[[address]]", address, 1);
+    configure(&n1, |_| both.clone())?;
     n1.start(&StartOptions::default())?;
     n1.wait_ready(PATIENCE)?;
     wait("it waits for the others", || {

@@ -11,7 +11,7 @@ use crate::{
         daemon_process::{end, start},
         expect::{all_up, status, wait},
         fence_device::Fence,
-        node_config::configure,
+        node_config::{configure, forget_config_in_force},
         resources::{Agent, LONG},
         sheet::{Sheet, settled},
     },
@@ -104,6 +104,7 @@ fn hears_its_peer(ctx: &mut Ctx) -> Result<()> {
     configure(&n2, |text| {
         text.replace("profile = \"lan\"", "profile = \"wan\"").replace("version = 1", "version = 2")
     })?;
+    forget_config_in_force(&n2)?;
     start(&n2)?;
     // A node that is alone serves after 3 s.
     std::thread::sleep(std::time::Duration::from_secs(5));

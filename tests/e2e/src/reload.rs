@@ -13,7 +13,7 @@ use crate::{
         expect::{PATIENCE, client, edge, link, quiet, status, wait},
         floating_ip::{LONG, patient},
         holder_watch::{NAMES, Serving, WATCHED},
-        node_config::{configure, hand_over, is_done},
+        node_config::{configure, hand_over, is_done, restart, said},
     },
 };
 
@@ -25,6 +25,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "reload/profile", needs: ALL, timeout: LONG, run: profile },
     Test { name: "reload/addresses", needs: ALL, timeout: LONG, run: addresses },
     Test { name: "reload/back_to_back", needs: ALL, timeout: LONG, run: back_to_back },
+    Test { name: "reload/omitted", needs: ALL, timeout: LONG, run: omitted },
     Test { name: "reload/interrupted", needs: ALL, timeout: LONG, run: interrupted },
 ];
 const OTHER: &str = "10.78.0.101/24";
@@ -158,6 +159,30 @@ fn back_to_back(ctx: &mut Ctx) -> Result<()> {
     cluster.write(|settings| settings.addresses = vec![WATCHED])?;
     cluster.reload("- address.10.78.0.101/24")?;
     cluster.finish()
+}
+
+/// All files get another timeout, and no daemon is reloaded. Each restart rejoins, and the last one completes the change.
+fn omitted(ctx: &mut Ctx) -> Result<()> {
+    let mut cluster = Serving::start(ctx, 3)?;
+    let length_us = |lab: &Lab, name: &str| -> Result<_> { Ok(status(&lab.node(name)?)?.lease.length_us) };
+    let before_us = length_us(&cluster.lab, "n1")?;
+    cluster.write(|settings| settings.profile = "wan")?;
+    ctx.step("n3 crashes, and the holder restarts gracefully");
+    restart(&cluster.lab.node("n3")?)?;
+    wait("n3 is back", || Ok(said(&cluster.lab, "n3")?.total_votes == 3))?;
+    hand_over(&cluster.lab.node("n1")?)?;
+    for name in ["n1", "n3"] {
+        wait("the change waits for n2", || {
+            let said = said(&cluster.lab, name)?;
+            Ok(said.total_votes == 3 && said.change.is_some_and(|change| change.waits_for == ["n2"]))
+        })?;
+        ensure!(length_us(&cluster.lab, name)? == before_us, "{name} has changed its lease alone");
+    }
+    ctx.step("n2 restarts too");
+    hand_over(&cluster.lab.node("n2")?)?;
+    is_done(&cluster.lab, &NAMES[..3], 3)?;
+    wait("the lease is longer", || Ok(length_us(&cluster.lab, "n1")? > before_us))?;
+    cluster.judge()
 }
 
 /// A daemon crashes in the middle of a change of addresses and lease length, and goes on with it.

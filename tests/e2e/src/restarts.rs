@@ -14,7 +14,7 @@ use crate::{
     support::{
         commands::{command, shell},
         expect::{client, status, wait},
-        node_config::configure,
+        node_config::{configure, forget_config_in_force},
         resources::{LONG, answers, is_at_rest, web},
     },
 };
@@ -145,6 +145,7 @@ fn heard_node_is_not_off(ctx: &mut Ctx) -> Result<()> {
     configure(&n1, |text| {
         text.replace("profile = \"lan\"", "profile = \"wan\"").replace("version = 1", "version = 2")
     })?;
+    forget_config_in_force(&n1)?;
     start(&n1)?;
     wait("n1 hears the others", || {
         Ok(status(&n1)?.peers_up == 2 && client(&n1)?.state(None)?.standing == "short of votes")

@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::{
     ALL, Broken, Ctx, TIMEOUT, Test,
     support::{
-        expect::{Ear, all_up, quiet, status},
+        expect::{Ear, PATIENCE, all_up, quiet, status},
         node_config::{all_quorate, configure, restart},
     },
 };
@@ -13,7 +13,7 @@ use crate::{
 pub(super) const TESTS: &[Test] =
     &[Test { name: "views/other_content", needs: ALL, timeout: TIMEOUT, run: other_content }];
 
-/// Under one version two nodes have other lists of addresses: that is told, and they share no view.
+/// Under one version two nodes have other lists of addresses: that is told, and all go on by the list in force.
 fn other_content(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(ctx.spec())?;
     all_up(&lab)?;
@@ -28,6 +28,14 @@ fn other_content(ctx: &mut Ctx) -> Result<()> {
     let told = ear.hears("config_differs n1")?;
     let text = told.text.context("no text")?;
     ensure!(text.contains("version 1") && text.contains("differ"), "{text}");
+    all_up(&lab)?;
+    all_quorate(&lab)?;
+    ensure!(status(&n1)?.addresses.len() == 1, Broken(format!("{:?}", status(&n1)?)));
+    ctx.step("a node that does not know that list shares no view with the others");
+    n1.stop(PATIENCE)?;
+    std::fs::write(n1.var().join("electorate"), "confirmed 1:1 2:1 3:1\n")?;
+    n1.start(&ringbeat_lab::StartOptions::default())?;
+    n1.wait_ready(PATIENCE)?;
     all_up(&lab)?;
     quiet();
     ensure!(!status(&n1)?.quorate, Broken(format!("{:?}", status(&n1)?)));

@@ -9,9 +9,10 @@
 use thiserror::Error;
 
 use super::choice::bits;
-use super::electorate::{Confirmation, Electorate};
+use super::electorate::{Confirmation, Electorate, Record, Tenure, Unsafe};
 use super::joint::Change;
 use super::{Announcement, Config, Input, Membership, NOBODY, ResourceConfig, witnesses};
+use crate::mutation::Mutation;
 use crate::quorum::Voters;
 
 /// The lease length and the address list of the outgoing configuration.
@@ -36,10 +37,32 @@ impl ViewTerms {
         bits(set).filter_map(|old| *self.positions.get(usize::from(old))?).fold(0, |set, new| set | 1 << new)
     }
 
+    /// The outgoing positions of the addresses that the incoming list lacks.
+    pub fn removed(&self) -> u64 {
+        (0..).zip(&self.positions).filter(|(_, new)| new.is_none()).fold(0, |set, (old, _)| set | 1 << old)
+    }
+
     fn backward(&self, set: u64) -> u64 {
         (0..self.positions.len())
             .filter(|old| self.forward(1 << old) & set != 0)
             .fold(0, |set, old| set | 1 << old)
+    }
+}
+
+impl Record {
+    /// As [`Self::start`], for a file whose lease length or addresses are not those in force. The node becomes ready for them as by
+    /// a reload, and so stays in one view with the nodes that have not loaded that file.
+    pub fn start_with_terms(mut self, next: &Electorate, mutation: Mutation) -> Result<Self, Unsafe> {
+        let has_parted = self.outgoing().is_some_and(|(_, has_parted)| has_parted);
+        if !has_parted && self.in_force().is_some_and(|in_force| in_force.counts_like(next)) {
+            if !self.is_confirmed() || mutation == Mutation::TermsAtStart {
+                self.rename(next);
+                return Ok(self);
+            }
+            // An earlier file has been restored. With the same voters that is safe, and a refusal would get the node fenced.
+            self.0.retain(|(tenure, earlier)| *tenure != Tenure::Left || earlier != next);
+        }
+        self.start(next)
     }
 }
 

@@ -31,6 +31,8 @@ const CHANGES_PERMILLE: u64 = 200;
 const RELOADS_PERMILLE: u64 = 300;
 /// Of a thousand reloads, those that add or remove a node.
 const LIST_CHANGES_PERMILLE: u64 = 400;
+/// Of a thousand other reloads, those that are interrupted.
+const ABANDONED_PERMILLE: u64 = 400;
 
 /// What is taken out of the machines, or of the lease's rule.
 #[derive(Clone, Copy)]
@@ -72,6 +74,8 @@ fn plan_of(seed: u64) -> (Plan, SplitMix) {
             plan.change_list([ListChange::Adds, ListChange::Removes][turns.index(2)]);
         } else if plan.nodes == 2 && turns.permille(LIST_CHANGES_PERMILLE) {
             plan.change_list(ListChange::Adds);
+        } else if turns.permille(ABANDONED_PERMILLE) {
+            plan.abandon(&mut turns);
         }
     }
     (plan, dice)
@@ -86,7 +90,9 @@ fn shrink((mut best, dice): (Plan, SplitMix), promise: &str) -> String {
         |plan| plan.lasting = None,
         |plan| {
             (plan.next, plan.reloaded, plan.list_change) = (None, None, None);
-            plan.faults.retain(|(_, _, what)| !matches!(what, Fault::Configure(_) | Fault::Reload(_)));
+            plan.faults.retain(|(_, _, what)| {
+                !matches!(what, Fault::Configure(_) | Fault::Reload(_) | Fault::Written(_))
+            });
         },
         |plan| plan.loss_permille = 0,
         |plan| plan.late_permille = 0,

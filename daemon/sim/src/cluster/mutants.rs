@@ -144,6 +144,7 @@ missed! {
     never_joint: one_holder by NeverJoint in holder_gets_the_votes;
     parted_early: one_holder by PartedEarly in votes_interrupted;
     reload_impatient: reload_waits by ReloadImpatient;
+    terms_at_start: progress by TermsAtStart;
     ring_block_kept: ring_goes_on by RingBlockKept in firewalled;
     opened_unannounced: neighbour_cache by OpenedUnannounced in calm;
     ring_splits_all: served by RingSplitsAll in firewalled_pair;

@@ -52,6 +52,8 @@ const HISTORIES: u64 = 500;
 const GUESTS: u64 = 5;
 /// Of a thousand histories, those with a reload.
 const RELOADS_PERMILLE: u64 = 200;
+/// Of a thousand reloads, those that are interrupted.
+const ABANDONED_PERMILLE: u64 = 300;
 
 /// One history: what is wrong with it, and its trace.
 fn history(seed: &Seed, mutation: Mutation, tally: &mut Tally) -> (Vec<Broken>, Vec<String>) {
@@ -94,6 +96,9 @@ impl Seed {
                 .extend((0..plan.nodes).map(|slot| (dice.within(0, trouble_ns), MS, Fault::Reload(slot))));
         }
         seed.story.add_network(&mut dice, &seed.plan);
+        if seed.plan.reloaded.is_some() && dice.permille(ABANDONED_PERMILLE) {
+            seed.plan.abandon(&mut dice);
+        }
         seed
     }
 }

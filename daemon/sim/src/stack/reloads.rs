@@ -6,6 +6,7 @@ use super::Seed;
 use super::holds::ADDRESS;
 use super::scenes::{FENCED, caught, holds};
 use crate::world::plan::{Fault, MS};
+use crate::world::promises::undisturbed::Steady;
 use crate::world::story::Deed;
 
 /// A healthy cluster whose next configuration has another timeout. A node without quorum fences itself.
@@ -28,6 +29,24 @@ fn shutdown(number: u64) -> Seed {
     seed.with(reloads)
 }
 
+/// The files are written, and no daemon is reloaded. Then daemons are restarted gracefully, which must disturb nothing.
+fn unloaded(number: u64) -> Seed {
+    let mut seed = cluster(number, 2 + (number % 3) as u8);
+    for _ in 0..seed.dice.within(1, 5) {
+        let slot = seed.dice.index(seed.plan.nodes.into()) as u8;
+        seed.story.deeds.push((seed.dice.within(2500, 4000) * MS, Deed::Restart(slot)));
+    }
+    (seed.story.steady, seed.plan.is_abandoned) = (Some((2500 * MS, Steady::Everything)), true);
+    seed.plan.trouble_ns = 5500 * MS;
+    let files = (0..seed.plan.nodes).map(|slot| (2000, 1, Fault::Written(slot)));
+    seed.with(files)
+}
+
+#[test]
+fn a_file_that_was_never_reloaded_is_no_trap() {
+    holds(200, unloaded);
+}
+
 #[test]
 fn a_shutdown_during_a_change_leaves_a_survivor() {
     holds(200, shutdown);
@@ -35,4 +54,5 @@ fn a_shutdown_during_a_change_leaves_a_survivor() {
 
 caught! {
     left_while_joint: needless_fencing by LeftWhileJoint in shutdown;
+    terms_at_start: undisturbed by TermsAtStart in unloaded;
 }

@@ -51,6 +51,7 @@ impl World {
                 self.count_doubles();
             }
             Fault::Reload(slot) => self.reload(slot),
+            Fault::Written(slot) => self.nodes[usize::from(slot)].disk.is_written = true,
             Fault::Pause(slot) => self.paused |= 1 << slot,
             Fault::Freeze(slot) => {
                 self.frozen |= 1 << slot;
@@ -97,7 +98,7 @@ impl World {
             serves_corosync: false,
             kernel_links: Some(u8::MAX),
             is_pinned: self.upper.story.refusal_ns.is_none(),
-            is_list_written: true,
+            is_list_written: !self.has_unloaded_list(slot),
         };
         let daemon = self.daemon(slot);
         match daemon.restart.poll(&daemon.supervisor, &host, now_ns) {
@@ -148,7 +149,8 @@ impl World {
     pub(crate) fn end(&mut self, fault: usize) {
         let Some(place) = self.in_force.iter().position(|of| *of == fault) else { return };
         let what = self.plan.faults[fault].2;
-        let is_brief = matches!(what, Fault::Replace(_) | Fault::Configure(_) | Fault::Reload(_));
+        let is_brief =
+            matches!(what, Fault::Replace(_) | Fault::Configure(_) | Fault::Reload(_) | Fault::Written(_));
         if self.phase == Phase::Lasting && fault < self.planned_faults && !is_brief {
             return;
         }
@@ -226,7 +228,9 @@ impl World {
                 self.dies(slot, latch::GONE);
                 self.in_force.retain(|fault| self.plan.faults[*fault].2.kind().1 != Some(slot));
             } else if self.plan.reloaded.is_some() {
-                self.reload(slot);
+                if !self.plan.is_abandoned {
+                    self.reload(slot);
+                }
             } else if self.plan.next.is_some()
                 && !std::mem::replace(&mut node.disk.is_next, true)
                 && !node.is_stopping()

@@ -300,6 +300,10 @@ impl World {
             let Some(calm) = &mut self.calm else { break };
             match calm.look(now_ns, apart) {
                 Standing::OnTheWay => {}
+                Standing::Settled { .. } if self.plan.is_abandoned => {
+                    self.plan.is_abandoned = false;
+                    self.calm_down();
+                }
                 Standing::Settled { took_ns } => {
                     self.counts.stable_ns = if self.plan.lasting.is_some() { 0 } else { took_ns };
                     return self.settle_addresses();
@@ -526,7 +530,9 @@ impl World {
             if !node.is_alive || node.is_stopping() {
                 return Some(format!("{slot} is not back yet"));
             }
-            if node.membership().underway().is_some() || node.disk.is_next != self.plan.next.is_some() {
+            let is_changing =
+                node.membership().underway().is_some() || node.disk.is_next != self.plan.next.is_some();
+            if is_changing && self.can_change_end() {
                 return Some(format!("{slot} is not done with the change of votes"));
             }
             if node.ring().backlog() > 0 {
@@ -540,7 +546,9 @@ impl World {
             return Some(missing);
         }
         let is_quorate = |node: &Node| self.plan.has_quorum(node.ring().view().members);
-        let served = if self.nodes.iter().any(is_quorate) { self.plan.addresses(true) } else { Vec::new() };
+        let mut served =
+            if self.nodes.iter().any(is_quorate) { self.plan.addresses(true) } else { Vec::new() };
+        served.retain(|address| self.can_change_end() || *address < self.plan.resources);
         if let Some(resource) = served.into_iter().find(|it| {
             promises::floating::holders(self, host::configured_address(*it).addr()).next().is_none()
         }) {

@@ -76,8 +76,10 @@ pub(crate) struct Disk {
     pub(crate) ceiling: u64,
     /// The votes that the node has run with.
     pub(crate) record: Record,
-    /// It has the next node configuration.
+    /// A daemon has loaded the next node configuration.
     pub(crate) is_next: bool,
+    /// Its file has that one, for the next daemon.
+    pub(crate) is_written: bool,
     /// The counter of incarnations. A graceful restart keeps it.
     pub(crate) life: u32,
     pub(crate) absent: StoredReport,
@@ -300,6 +302,7 @@ impl World {
             ceiling: 0,
             record: if is_added { Record::default() } else { self.plan.first_record() },
             is_next: is_added,
+            is_written: false,
             life: 1,
             absent: StoredReport::default(),
             recovery: RecoveryMark::default(),
@@ -329,6 +332,8 @@ impl World {
         {
             found = Found::Pins;
         }
+        // A graceful restart has been checked against the file, so another address list was not in it yet.
+        disk.is_next |= disk.is_written && (found != Found::Handover || !self.has_unloaded_list(slot));
         disk.life += u32::from(found != Found::Handover);
         let mut kernel = self.plane(slot, &disk, now_ns);
         let node = &mut self.nodes[usize::from(slot)];
@@ -364,8 +369,13 @@ impl World {
         let (now_ns, deadline_ns) =
             (clock.at(self.now_ns), self.plan.deadline_ns(false).max(self.plan.deadline_ns(disk.is_next)));
         kernel.now_ns = now_ns;
-        disk.record =
-            disk.record.start(&self.plan.electorate(disk.is_next)).expect("the one, or the next one");
+        let configured = self.plan.electorate(disk.is_next);
+        let started = if self.plan.reloaded.is_some() && disk.record.is_change(&configured) {
+            disk.record.start_with_terms(&configured, self.mutation)
+        } else {
+            disk.record.start(&configured)
+        };
+        disk.record = started.expect("the one, or the next one");
         let is_changing = disk.record.outgoing().is_some();
         let (is_next, machine) = (disk.is_next && !is_changing, &self.upper.machines[usize::from(slot)]);
         let voters = |is_next| Electorate::new(self.plan.electorate(is_next).votes().iter().copied());

@@ -66,10 +66,12 @@ pub(crate) enum Fault {
     Uplink(u64),
     /// The clients' router answers no probe.
     Router,
+    /// Its file gets the next configuration, and its daemon is not reloaded.
+    Written(u8),
 }
 
 impl Fault {
-    pub(crate) const KINDS: usize = 19;
+    pub(crate) const KINDS: usize = 20;
 
     /// Its number, and whom it is about alone.
     pub(crate) const fn kind(self) -> (usize, Option<u8>) {
@@ -93,6 +95,7 @@ impl Fault {
             Self::DiskFull(slot) => (16, Some(slot)),
             Self::StoreFails(slot) => (17, Some(slot)),
             Self::Edited(slot) => (18, Some(slot)),
+            Self::Written(_) => (19, None),
         }
     }
 
@@ -173,6 +176,8 @@ pub(crate) struct Plan {
     pub(crate) next_rule: Rule,
     /// The interval and the addresses of the next configuration, if it is reloaded. The first has the addresses `0..resources`.
     pub(crate) reloaded: Option<(u64, Vec<u8>)>,
+    /// The administrator has given up that change, and finishes it only once all nodes are together without that.
+    pub(crate) is_abandoned: bool,
     /// The last node is in only one of the two configurations.
     pub(crate) list_change: Option<ListChange>,
     pub(crate) strain: Option<Strain>,
@@ -287,6 +292,18 @@ impl Plan {
             (1..addresses.len()).for_each(|at| addresses.swap(at, dice.index(at + 1)));
         }
         self.reloaded = Some((interval_ns, addresses));
+    }
+
+    /// Turns a reload into one that is interrupted: most files are written first, and few daemons reloaded. One is restarted later.
+    pub(crate) fn abandon(&mut self, dice: &mut SplitMix) {
+        let written_ns = dice.within(0, self.trouble_ns / 2);
+        self.faults.retain(|(_, _, fault)| !matches!(fault, Fault::Reload(_)) || dice.permille(250));
+        let written = (0..self.nodes).filter(|_| dice.permille(850));
+        self.faults.extend(written.map(|slot| (written_ns, MS, Fault::Written(slot))));
+        let kind = [Fault::Kill, Fault::Crash, Fault::Leave, Fault::Replace][dice.index(4)];
+        let restart = kind(dice.index(self.nodes.into()) as u8);
+        self.faults.push((dice.within(written_ns, self.trouble_ns), dice.within(1, 50) * MS, restart));
+        self.is_abandoned = true;
     }
 
     /// Turns a reload into one that adds or removes the last node.

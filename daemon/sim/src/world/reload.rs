@@ -1,4 +1,4 @@
-//! A running daemon takes the next node configuration.
+//! A running daemon takes the next node configuration, or finds it only in its file.
 
 use ringbeat_core::node::reload::{NodeSettings, RunningNode};
 use ringbeat_core::node::state_files::DurableFile;
@@ -24,6 +24,17 @@ impl World {
     /// An administrator repeats the command until it succeeds.
     pub(crate) fn reload(&mut self, slot: u8) {
         self.try_reload(slot, ReloadAttempt { asked_ns: self.now_ns, has_failed: false });
+    }
+
+    /// Whether a node's file has other addresses than its daemon has loaded.
+    pub(super) fn has_unloaded_list(&self, slot: u8) -> bool {
+        let disk = &self.nodes[usize::from(slot)].disk;
+        disk.is_written && !disk.is_next && self.plan.addresses(true) != self.plan.addresses(false)
+    }
+
+    /// Whether the change can end without the administrator who has given it up.
+    pub(super) fn can_change_end(&self) -> bool {
+        !self.plan.is_abandoned || self.nodes.iter().all(|node| node.disk.is_next)
     }
 
     pub(super) fn try_reload(&mut self, slot: u8, mut attempt: ReloadAttempt) {

@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::QuorumReport;
 use ringbeat_lab::{Lab, Node, ProcessState, StartOptions};
 
@@ -15,6 +15,15 @@ pub(crate) fn configure(node: &Node<'_>, change: impl Fn(&str) -> String) -> Res
     let new = change(&old);
     ensure!(old != new, "the configuration is as it was");
     Ok(fs::write(&path, new)?)
+}
+
+/// Makes a stopped node use the timeout and the addresses of its file at its next start, so that it cannot join peers that have
+/// others. The earliest releases kept no copy of the configuration in force either.
+pub(crate) fn forget_config_in_force(node: &Node<'_>) -> Result<()> {
+    let path = node.var().join("electorate");
+    let text = fs::read_to_string(&path)?;
+    let (voters, _) = text.split_once("[configuration]").context("the record has no configuration")?;
+    Ok(fs::write(&path, voters)?)
 }
 
 /// Kills the daemon and starts it again, as it is configured now.

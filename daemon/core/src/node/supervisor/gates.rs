@@ -67,6 +67,8 @@ pub(super) struct Gates {
     has_stale_entries: bool,
     /// Addresses that the installed view has assigned to this node before they had a gate.
     ungated: u64,
+    /// Addresses in force that the file with which this daemon started no longer has. They may be in use elsewhere by now.
+    pub(super) retired: u64,
     /// This node grants no lease before.
     not_before_ns: u64,
     /// When this node's own votes begin to be a lease.
@@ -108,7 +110,7 @@ impl Gates {
         self.revoke(removed, kernel.now_ns(), out);
         self.all = sources.iter().map(|old| old.map(|old| self.all[old]).unwrap_or_default()).collect();
         self.kernel_gates = sources.iter().map(|old| self.kernel_gates[(*old)?]).collect();
-        self.ungated = 0;
+        (self.ungated, self.retired) = (0, 0);
         (self.has_stale_entries, self.step_at_ns) = (true, Some(kernel.now_ns() + STEP_NS));
     }
 
@@ -161,7 +163,7 @@ impl Gates {
     /// The addresses that this node can serve, as far as gates go.
     pub(super) fn usable(&self) -> u64 {
         let missing = self.kernel_gates.iter().enumerate().filter(|(_, gate)| gate.is_none());
-        !missing.fold(self.ungated, |set, (at, _)| set | 1 << at)
+        !missing.fold(self.ungated | self.retired, |set, (at, _)| set | 1 << at)
     }
 
     /// The kernel's gates of the addresses at these positions.

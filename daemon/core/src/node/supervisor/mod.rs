@@ -117,6 +117,7 @@ impl Supervisor {
         if let Some(terms) = config.other_list() {
             // The kernel has the configured list, behind closed gates. The outgoing one replaces it until the change is done.
             gates.change_list(&vec![None; terms.resources.len()], kernel, &mut VecDeque::new());
+            gates.retired = terms.removed();
         }
         let adopted = startup.handover.map(|Handover { peers, cells, standing }| {
             for (slot, incarnation) in peers {

@@ -88,7 +88,7 @@ impl Supervisor {
         if version == self.config.membership.config_version {
             config.previous = self.config.previous.take();
         } else {
-            self.interim_until_ns = None;
+            (self.interim_until_ns, self.gates.retired) = (None, 0);
             // Before any view of the new configuration can form.
             let id = config.membership.outgoing.as_ref().map(|_| version as u32);
             let voters = Electorate::new(config.membership.nodes.iter().map(|node| (node.slot, node.votes)));

@@ -2,6 +2,7 @@
 //! runs nowhere else.
 
 use ringbeat_core::failover::{Failover, Key};
+use ringbeat_core::node::admin::OperationName;
 use ringbeat_core::policy::desired::{Desired, Kind, Role};
 use ringbeat_core::state::Standing;
 
@@ -16,7 +17,10 @@ pub(crate) fn missing(world: &World) -> Option<String> {
     if world.upper.wishes > 0 {
         return Some("a change has not come about".to_owned());
     }
-    if let Some((slot, operation)) = super::operations::pending(world).next() {
+    let mut pending = super::operations::pending(world);
+    if let Some((slot, operation)) =
+        pending.find(|(_, it)| it.name != OperationName::ChangeNodes || world.can_change_end())
+    {
         return Some(format!("{slot} has {operation:?}"));
     }
     let committed =
