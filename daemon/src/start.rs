@@ -316,6 +316,7 @@ fn start_daemon(
         warnings.push(format!("the main loop runs with normal scheduling: {error}"));
         loop_is_normal = true;
     }
+    plane::await_crash_notice(&plane, [&config].into_iter().chain(in_force));
     let holder = AddressPort::new(
         &config,
         actions,

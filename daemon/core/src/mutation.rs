@@ -425,6 +425,10 @@ pub enum Mutation {
     SlowerPeerUnawaited,
     /// A node that still answers heartbeats is left out at once, so the others' leases end before the new view grants any.
     ExcludedAtOnce,
+    /// The same for the former incarnation of a member.
+    ReplacedAtOnce,
+    /// A daemon replaces a crashed one before the peers can have heard of the crash.
+    CrashUnnoticed,
     /// A node that a benchmark silences has only the configured grace period.
     SilenceUnprotected,
     /// Its watchdog is not fed without a lease.

@@ -3,11 +3,14 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use ringbeat_common::limits::SHUT_GATE;
-use ringbeat_common::maps::Desired;
+use ringbeat_common::maps::{Desired, latch};
 use ringbeat_config::{Config, Datapath, Service};
 use ringbeat_control::Realtime;
+use ringbeat_core::mutation::Mutation;
+use ringbeat_core::node::supervisor::crash_notice_ns;
 
 use super::{clear_addresses, leased, no_gated_services};
 use crate::address::AddressThread;
@@ -19,6 +22,7 @@ use crate::plane::pins::{BPFFS, PinError, Pins};
 use crate::plane::probe::Book;
 use crate::plane::{Identity, KernelGates, KernelPlane, Plane, PlaneLink, SocketPlane};
 use crate::scheduling;
+use crate::sys::clock::boot_ns;
 
 /// What the choice needs.
 pub(super) struct PlaneSetup<'a> {
@@ -42,6 +46,18 @@ pub(super) struct ChosenPlane {
     /// Whether the lease's table is that of an earlier daemon.
     pub(super) has_promises: bool,
     pub(super) support: KernelSupport,
+}
+
+/// Waits until the peers can have heard from this kernel that the previous daemon has crashed. They may run any of `configs`.
+pub(super) fn await_crash_notice<'a>(plane: &Plane, configs: impl Iterator<Item = &'a Config>) {
+    let Plane::Kernel(kernel) = plane else { return };
+    let previous = kernel.latch();
+    if kernel.was_running() && previous.state == latch::GONE {
+        let interval_us = configs.flat_map(Config::links).map(|link| link.interval_us()).max().unwrap_or(0);
+        let notice_ns = crash_notice_ns(u64::from(interval_us) * 1000, Mutation::None);
+        let passed_ns = boot_ns().saturating_sub(previous.gone_ns);
+        std::thread::sleep(Duration::from_nanos(notice_ns.saturating_sub(passed_ns)));
+    }
 }
 
 impl PlaneSetup<'_> {

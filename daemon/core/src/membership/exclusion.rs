@@ -4,9 +4,13 @@
 //! only one lease into that view. So this node first stops granting to the excluded node, and announces the view when the rest of
 //! that promise is shorter than a carried lease. Meanwhile the members renew their leases under the installed view.
 //!
+//! A member whose daemon is back at once is the same case, because a new view waits for the promise to its former incarnation. The new
+//! daemon cannot tell its peers' incarnations from new ones, so it waits for all that its node has promised.
+//!
 //! The promise to a crashed node is old enough by the time of its detection, so a failover does not wait here.
 //! Safety does not rest on this file: it only withholds grants, and delays an announcement.
 
+use ringbeat_common::lease::{self, Words};
 use ringbeat_common::limits::NODES_MAX;
 
 use super::choice::bits;
@@ -17,12 +21,14 @@ use crate::mutation::Mutation;
 pub(super) struct Exclusion {
     /// When the promise to each member of the installed view ends, in ns.
     promises_ns: [u64; NODES_MAX],
+    /// When the promises to replaced incarnations end, in ns.
+    replaced_ns: u64,
     /// The announcement that waits, and until when.
     pending: Option<(Announcement, u64)>,
 }
 
 impl Exclusion {
-    pub(super) const NEW: Self = Self { promises_ns: [0; NODES_MAX], pending: None };
+    pub(super) const NEW: Self = Self { promises_ns: [0; NODES_MAX], replaced_ns: 0, pending: None };
 
     pub(super) fn next_timeout(&self) -> Option<u64> {
         self.pending.map(|(_, due_ns)| due_ns)
@@ -35,10 +41,13 @@ impl Exclusion {
 }
 
 impl Membership {
-    /// Reads when the promise to each member ends, in ns. Call it before each input.
-    pub fn read_promises(&mut self, promise_ns: impl Fn(u8) -> u64) {
+    /// Reads when the promises end. Call it before each input.
+    pub fn read_promises(&mut self, table: &impl Words) {
+        if self.mutation != Mutation::ReplacedAtOnce {
+            self.exclusion.replaced_ns = table.load(lease::REPLACED_UNTIL_US) * 1000;
+        }
         for slot in bits(self.installed.view.members) {
-            self.exclusion.promises_ns[usize::from(slot)] = promise_ns(slot);
+            self.exclusion.promises_ns[usize::from(slot)] = lease::promise_ns(table, slot);
         }
     }
 
@@ -54,10 +63,14 @@ impl Membership {
         let (installed, members) = (self.installed.view, announcement.view.members);
         let peers: u64 = installed.members & !members;
         let promises = bits(peers).map(|slot| self.exclusion.promises_ns[usize::from(slot)]);
+        // A new daemon has no lease to keep, but a sole survivor will need its grants.
+        let joins_survivor =
+            !installed.is_some() && self.survivors() & members & !(1 << self.config.own) != 0;
+        let leased_view = if joins_survivor { announcement.view } else { installed };
         // A carried lease began with the last heartbeat before the installation. The rest covers that heartbeat's delay.
-        let lease_ns: u64 = u64::from(installed.lease_us()) * 1000;
+        let lease_ns: u64 = u64::from(leased_view.lease_us()) * 1000;
         let carried_ns: u64 = lease_ns.saturating_sub(self.config.interval_ns / 4 * 5);
-        let due_ns: u64 = promises.max().unwrap_or(0).saturating_sub(carried_ns);
+        let due_ns: u64 = promises.fold(self.exclusion.replaced_ns, u64::max).saturating_sub(carried_ns);
         if due_ns <= now_ns || self.mutation == Mutation::ExcludedAtOnce {
             return false;
         }

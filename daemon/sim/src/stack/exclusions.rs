@@ -1,4 +1,4 @@
-//! A node that still answers heartbeats is left out of the view.
+//! A node that still answers heartbeats is left out of the view, or its daemon is replaced before any peer misses it.
 
 use ringbeat_common::lease::{LAPSE_MAX_US, Words as _};
 use ringbeat_core::mutation::Mutation;
@@ -6,6 +6,8 @@ use ringbeat_core::mutation::Mutation;
 use super::Seed;
 use super::holds::ADDRESS;
 use super::scenes::holds;
+use crate::invariants::Broken;
+use crate::runner::{assert_caught, sweep};
 use crate::world::plan::{Fault, MS};
 
 const INTERVAL_MS: u64 = 20;
@@ -34,4 +36,54 @@ fn the_holder_keeps_its_lease() {
     };
     let lapses_ms = [Mutation::None, Mutation::ExcludedAtOnce].map(longest_lapse_ms);
     assert!(lapses_ms[0] < INTERVAL_MS && lapses_ms[1] > INTERVAL_MS, "{lapses_ms:?}");
+}
+
+/// The daemon of a standby is killed and started again at once. A timeout has 20 intervals, as in virtual machines.
+fn back_at_once(number: u64) -> Seed {
+    let nodes = 2 + (number % 4) as u8;
+    let holder = (number / 4) as u8 % nodes;
+    let home = format!("location = [{{ name = 'a', resource = 'ip', node = 'n{holder}', score = 50 }}]\n");
+    let mut seed = Seed::quiet(number, nodes, &format!("{home}{ADDRESS}"));
+    let standby = (holder + 1 + seed.dice.index(usize::from(nodes) - 1) as u8) % nodes;
+    let kill = (
+        seed.dice.within(1500, 1600) * MS,
+        seed.dice.within(0, 3 * seed.plan.interval_ns),
+        Fault::Kill(standby),
+    );
+    seed.plan.faults.push(kill);
+    // More than two nodes do not depend on the notice.
+    seed.plan.has_crash_notice = nodes == 2 || seed.dice.permille(300);
+    (seed.plan.extra_count, seed.plan.trouble_ns) = (15, 2500 * MS);
+    seed
+}
+
+/// Runs a history with one fault. It also breaks `lease_kept` if any other node has no lease for longer than the limit.
+pub(super) fn judge_leases(seed: Seed, limit_us: u64, mutation: Mutation) -> (Vec<Broken>, Vec<String>) {
+    let (victim, end_ms) = (seed.plan.faults[0].2.kind().1, seed.plan.trouble_ns / MS);
+    let mut world = seed.at(end_ms, mutation);
+    for (slot, node) in (0..).zip(&world.nodes).filter(|(slot, _)| Some(*slot) != victim) {
+        let lapse_us = node.kernel.table.load(LAPSE_MAX_US);
+        if lapse_us > limit_us {
+            world.wrong.push(("lease_kept", format!("{slot} had no lease for {lapse_us} µs")));
+        }
+    }
+    world.run();
+    (world.verdict(), world.trace)
+}
+
+#[test]
+fn a_daemon_that_is_back_at_once_silences_no_peer() {
+    let history = |number, mutation| {
+        let seed = back_at_once(number);
+        let interval_us = seed.plan.interval_ns / 1000;
+        judge_leases(seed, interval_us, mutation)
+    };
+    sweep(
+        200,
+        |number| history(number, Mutation::None),
+        |number, _| history(number, Mutation::None).1.join("\n"),
+    );
+    for mutation in [Mutation::ReplacedAtOnce, Mutation::CrashUnnoticed] {
+        assert_caught("lease_kept", 200, |number| history(number, mutation).0);
+    }
 }

@@ -3,7 +3,7 @@
 use ringbeat_common::maps::latch;
 use ringbeat_core::node::admin::{RestartConditions, RestartStep};
 use ringbeat_core::node::state_files::DurableFile;
-use ringbeat_core::node::supervisor::Input;
+use ringbeat_core::node::supervisor::{Input, crash_notice_ns};
 
 use super::node::Found;
 use super::plan::{Fault, MS};
@@ -34,7 +34,7 @@ impl World {
     }
 
     pub(crate) fn strike(&mut self, fault: usize) {
-        let (_, lasts_ns, what) = self.plan.faults[fault];
+        let (_, mut lasts_ns, what) = self.plan.faults[fault];
         self.counts.met[what.kind().0] += 1;
         self.note(|| format!("{what:?}"));
         self.in_force.push(fault);
@@ -42,6 +42,9 @@ impl World {
             Fault::Kill(slot) => {
                 self.daemon(slot).is_leaving = false;
                 self.dies(slot, latch::GONE);
+                if self.plan.has_crash_notice {
+                    lasts_ns = lasts_ns.max(crash_notice_ns(self.plan.interval_ns, self.mutation));
+                }
             }
             Fault::Crash(slot) => {
                 self.daemon(slot).is_leaving = false;

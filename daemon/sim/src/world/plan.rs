@@ -147,6 +147,10 @@ pub(crate) struct Plan {
     pub(crate) failback: bool,
     /// Between two probes, by the clock of who sends them.
     pub(crate) interval_ns: u64,
+    /// Probes that may go unanswered, beyond the usual ones.
+    pub(crate) extra_count: u64,
+    /// A killed daemon's kernel has time to say so. Otherwise the next daemon may come first, as when those answers are lost.
+    pub(crate) has_crash_notice: bool,
     /// How far clocks are from true time, in millionths.
     pub(crate) drift: u64,
     pub(crate) loss_permille: u64,
@@ -344,7 +348,7 @@ impl Plan {
 
     /// Silence for so long is late; a lease is as long.
     pub(crate) fn deadline_ns(&self, is_next: bool) -> u64 {
-        COUNT * self.interval_of(is_next)
+        (COUNT + self.extra_count) * self.interval_of(is_next)
     }
 
     pub(crate) fn link_times(&self, is_next: bool) -> Vec<LinkTimes> {

@@ -10,9 +10,20 @@ use ringbeat_common::view::View;
 use super::interface::{GateChange, Kernel, Output, ViewEvent};
 use crate::failover::has_lease;
 use crate::membership::choice::bits;
+use crate::mutation::Mutation;
 
 /// The time between two changes of the kernel's address table, in ns. A BPF program that has read the table has ended by then.
 const STEP_NS: u64 = 20_000_000;
+
+/// The most that [`crash_notice_ns`] allows for a heartbeat's delay, in ns.
+const NOTICE_MARGIN_NS: u64 = 100_000_000;
+
+/// How long after a daemon's crash its kernel is left to answer *gone*, before the next daemon takes over, in ns.
+///
+/// That answer ends the peers' promises, and makes one of two nodes the sole survivor. Without it they wait out a whole promise.
+pub fn crash_notice_ns(interval_ns: u64, mutation: Mutation) -> u64 {
+    if mutation == Mutation::CrashUnnoticed { 0 } else { interval_ns + interval_ns.min(NOTICE_MARGIN_NS) }
+}
 
 /// What a starting daemon knows of the leases that earlier daemons granted.
 #[derive(Clone, Copy, Debug)]

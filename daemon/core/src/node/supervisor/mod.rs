@@ -25,7 +25,7 @@ use ringbeat_common::view::View;
 use self::admission::Admission;
 use self::continuity::Continuity;
 use self::gates::Gates;
-pub use self::gates::{EarlierLeases, Gate};
+pub use self::gates::{EarlierLeases, Gate, crash_notice_ns};
 pub use self::interface::{Config, GateChange, Handover, Input, Kernel, Output, Startup, ViewEvent};
 pub use self::reload::PreviousConfig;
 use self::shutdown::Shutdown;
@@ -503,7 +503,7 @@ impl Supervisor {
     fn update_views(&mut self, input: membership::Input, kernel: &mut impl Kernel, now_ns: u64) {
         // Another resource manager wants each view at once, and has no lease to keep.
         if !self.config.has_ungated_clients {
-            self.membership.read_promises(|slot| lease::promise_ns(kernel, slot));
+            self.membership.read_promises(kernel);
         }
         self.membership.handle(input, now_ns);
         self.drain_views(kernel);
