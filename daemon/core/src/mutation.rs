@@ -429,6 +429,10 @@ pub enum Mutation {
     ReplacedAtOnce,
     /// A daemon replaces a crashed one before the peers can have heard of the crash.
     CrashUnnoticed,
+    /// A member in a graceful restart is left out of the view, because it cannot meet a daemon that starts meanwhile.
+    RestartingExcluded,
+    /// A daemon exits for a graceful restart between the announcement of a view and its installation.
+    RestartedMidView,
     /// A node that a benchmark silences has only the configured grace period.
     SilenceUnprotected,
     /// Its watchdog is not fed without a lease.

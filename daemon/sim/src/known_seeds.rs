@@ -57,7 +57,6 @@ const KNOWN_SEEDS: &[(&str, u64)] = &[
     ("stack::outages::full_disk_fences", 8),
     ("stack::outages::new_daemon_ignores_its_disk", 55),
     ("stack::pauses::pause_unnoticed", 9),
-    ("stack::restarts::restarting_fenced", 17),
     ("stack::scripts::master_is_repeated_after_a_late_script", 14),
     ("stack::scripts::master_needs_an_open_gate", 9),
     ("stack::statements::disk_faults_unshared", 12),

@@ -33,6 +33,7 @@ impl Membership {
 
     pub(super) fn set_restarting(&mut self, peers: u64, now_ns: u64) {
         self.restarted = (self.slow_peers(now_ns) & !peers, now_ns + self.config.mute_ns);
+        self.restarts_ended(self.restarting & !peers, now_ns);
         self.restarting = peers;
     }
 
@@ -101,6 +102,6 @@ impl Membership {
     /// The times at which that may change.
     pub(super) fn company_timeouts(&self) -> impl Iterator<Item = u64> {
         let mute = bits(self.hears & !(1 << self.config.own)).map(|slot| self.mute_at_ns(slot));
-        mute.chain(self.starved_at_ns()).chain([self.restarted.1])
+        mute.chain(self.starved_at_ns()).chain([self.restarted.1]).chain(self.restart_timeouts())
     }
 }

@@ -94,7 +94,10 @@ impl Membership {
         if now_ns < self.may_propose_ns() && self.choice != self.everybody && self.is_waiting() {
             return;
         }
-        if self.waits_for_company() || self.awaits_slower_peer(now_ns) {
+        if self.waits_for_company()
+            || self.awaits_slower_peer(now_ns)
+            || self.awaits_restart(self.choice, now_ns)
+        {
             return;
         }
         // Left out by nodes that are heard: that may be news on their way.
@@ -251,7 +254,7 @@ impl Membership {
             self.wish(best.view.epoch);
             return;
         }
-        if self.defers(best, now_ns) {
+        if self.awaits_restart(best.view.members, now_ns) || self.defers(best, now_ns) {
             return;
         }
         self.announce(best);

@@ -37,6 +37,7 @@ mod overlap;
 mod peers;
 mod recovery;
 mod reload;
+mod restart_wait;
 mod ring_check;
 pub mod row;
 mod rows;
@@ -63,6 +64,7 @@ pub use self::overlap::VoterOverlap;
 use self::peers::{Burst, Peer};
 pub use self::recovery::RecoveryMark;
 pub use self::reload::{ReloadError, ViewTerms};
+use self::restart_wait::RestartWait;
 use self::ring_check::RingCheck;
 use self::row::Row;
 use self::rows::Rows;
@@ -137,6 +139,7 @@ pub struct Membership {
     restarting: u64,
     /// Those whose restart has just ended, and the time by which they have missed a node that was lost during it.
     restarted: (u64, u64),
+    restart_wait: RestartWait,
     /// Since when the next view would have an epoch that is not on disk.
     starved_since_ns: Option<u64>,
     told_differs: u64,
@@ -239,6 +242,7 @@ impl Membership {
             said_ns: [config.started_ns; NODES_MAX],
             restarting: 0,
             restarted: (0, 0),
+            restart_wait: RestartWait::default(),
             starved_since_ns: None,
             told_differs: 0,
             exclusion: Exclusion::NEW,

@@ -1,6 +1,7 @@
 //! A node that still answers heartbeats is left out of the view, or its daemon is replaced before any peer misses it.
 
 use ringbeat_common::lease::{LAPSE_MAX_US, Words as _};
+use ringbeat_core::membership::choice::bits;
 use ringbeat_core::mutation::Mutation;
 
 use super::Seed;
@@ -8,6 +9,7 @@ use super::holds::ADDRESS;
 use super::scenes::holds;
 use crate::invariants::Broken;
 use crate::runner::{assert_caught, sweep};
+use crate::world::BEGIN_NS;
 use crate::world::plan::{Fault, MS};
 
 const INTERVAL_MS: u64 = 20;
@@ -57,12 +59,22 @@ fn back_at_once(number: u64) -> Seed {
     seed
 }
 
-/// Runs a history with one fault. It also breaks `lease_kept` if any other node has no lease for longer than the limit.
+/// Runs a history with one fault. It also breaks `lease_kept` if any other node has no lease for longer than the limit, and
+/// `member_kept` if a view of those nodes lacks one of them.
 pub(super) fn judge_leases(seed: Seed, limit_us: u64, mutation: Mutation) -> (Vec<Broken>, Vec<String>) {
-    let (victim, end_ms) = (seed.plan.faults[0].2.kind().1, seed.plan.trouble_ns / MS);
-    let mut world = seed.at(end_ms, mutation);
-    for (slot, node) in (0..).zip(&world.nodes).filter(|(slot, _)| Some(*slot) != victim) {
-        let lapse_us = node.kernel.table.load(LAPSE_MAX_US);
+    let (at_ns, _, fault) = seed.plan.faults[0];
+    let mut world = seed.at(at_ns / MS, mutation);
+    let healthy = world.slots(|slot| Some(slot) != fault.kind().1);
+    let before = world.nodes[0].membership().installed().view;
+    world.run_until(BEGIN_NS + world.plan.trouble_ns);
+    let logs = world.logs.iter().filter(|log| healthy >> log.slot & 1 == 1);
+    if let Some(view) =
+        logs.flat_map(|log| &log.installed).find(|view| **view > before && healthy & !view.members != 0)
+    {
+        world.wrong.push(("member_kept", format!("{view:?} leaves out a healthy node")));
+    }
+    for slot in bits(healthy) {
+        let lapse_us = world.nodes[usize::from(slot)].kernel.table.load(LAPSE_MAX_US);
         if lapse_us > limit_us {
             world.wrong.push(("lease_kept", format!("{slot} had no lease for {lapse_us} µs")));
         }

@@ -1,6 +1,11 @@
 //! What administrators do to a healthy cluster: graceful restarts, clean shutdowns and maintenance.
 
+use ringbeat_core::mutation::Mutation;
+
+use crate::invariants::Broken;
+use crate::runner::{assert_caught, sweep};
 use crate::stack::Seed;
+use crate::stack::exclusions::judge_leases;
 use crate::stack::scenes::{FENCED, LEASED, caught, holds};
 use crate::world::plan::{Fault, MS};
 use crate::world::promises::undisturbed::Steady;
@@ -107,9 +112,68 @@ fn interrupted(number: u64) -> Seed {
         [Fault::Crash, Fault::Kill, Fault::Leave][seed.dice.index(3)](seed.dice.index(2) as u8);
     let outage = (seed.dice.within(1900, 2200), seed.dice.within(1, 200), fault);
     seed.story.deeds.push((2000 * MS, Deed::Restart(2)));
-    // Otherwise the wait for the holder's promise outlasts the handshake, and no view leaves the holder out.
+    // Otherwise the wait for the holder's promise can outlast the handshake.
     seed.plan.has_ungated_clients = number % 2 == 1;
     seed.with([outage])
+}
+
+/// The holder loses its links for a moment, and is in a graceful restart when they return. That outlasts the grace period.
+fn left_out(number: u64) -> Seed {
+    let home = "[[location]]\nname = 'home'\nresource = 'r0'\nnode = 'n2'\nscore = 100\n";
+    let mut seed = Seed::quiet(number, 3, &format!("{FENCED}{home}"))
+        .edit(0, |desired| desired.cluster.grace_period_ms = 300);
+    seed.story.deeds.push((2100 * MS, Deed::Restart(2)));
+    seed.story.steady = Some((1900 * MS, Steady::Fenced));
+    seed.with([(2000, 150, Fault::Parted(0b100))])
+}
+
+/// A node that runs nothing starts around the graceful restart of another one, which may run everything.
+fn joined(number: u64) -> Seed {
+    let nodes = 3 + (number % 3) as u8;
+    let holder = (number / 3) as u8 % nodes;
+    let home = |name: &str| {
+        format!("[[location]]\nname = '{name}'\nresource = '{name}'\nnode = 'n{holder}'\nscore = 100\n")
+    };
+    let resources = format!("{FENCED}{}{}{}", LEASED.replace("r0", "r1"), home("r0"), home("r1"));
+    let mut seed =
+        Seed::quiet(number, nodes, &resources).edit(0, |desired| desired.cluster.grace_period_ms = 3000);
+    let mut other_than = |slot: u8| (slot + 1 + seed.dice.index(usize::from(nodes) - 1) as u8) % nodes;
+    let idle = other_than(holder);
+    let restarted = other_than(idle);
+    let fault = [Fault::Crash, Fault::Kill, Fault::Leave][seed.dice.index(3)](idle);
+    // A view changes at each end of the outage. Half of the restarts aim at those moments.
+    let (at_ms, lasts_ms) = (seed.dice.within(2000, 2400), seed.dice.within(1, 300));
+    let restart_ns = match seed.dice.index(4) {
+        0 => at_ms * MS + seed.dice.within(0, 60 * MS),
+        1 => (at_ms + lasts_ms) * MS + seed.dice.within(0, 20 * MS),
+        _ => seed.dice.within(2000, 2400) * MS,
+    };
+    seed.story.deeds.push((restart_ns, Deed::Restart(restarted)));
+    (seed.story.steady, seed.plan.trouble_ns) = (Some((1900 * MS, Steady::Resources)), 4000 * MS);
+    seed.with([(at_ms, lasts_ms, fault)])
+}
+
+/// No extra probes are simulated, so first grants can be some intervals late.
+fn judge_lease(number: u64, mutation: Mutation) -> (Vec<Broken>, Vec<String>) {
+    let seed = joined(number);
+    let limit_us = 3 * seed.plan.interval_ns / 1000;
+    judge_leases(seed, limit_us, mutation)
+}
+
+#[test]
+fn a_daemon_that_starts_does_not_disturb_a_graceful_restart() {
+    let history = |number| judge_lease(number, Mutation::None);
+    sweep(200, history, |number, _| history(number).1.join("\n"));
+}
+
+#[test]
+fn restarting_excluded() {
+    assert_caught("member_kept", 3000, |number| judge_lease(number, Mutation::RestartingExcluded).0);
+}
+
+#[test]
+fn restarted_mid_view() {
+    assert_caught("lease_kept", 3000, |number| judge_lease(number, Mutation::RestartedMidView).0);
 }
 
 /// A node returns after many grace periods, takes its resource back, and at once loses its links for a moment.
@@ -131,6 +195,7 @@ fn a_node_has_its_grace_period_right_after_a_long_absence() {
 #[test]
 fn a_restarting_node_is_not_fenced() {
     holds(200, interrupted);
+    holds(40, left_out);
 }
 
 #[test]
@@ -153,7 +218,7 @@ fn an_address_outlasts_its_daemon_in_maintenance() {
 caught! {
     scores_forgotten: undisturbed by ScoresForgotten in graceful;
     checks_forgotten: undisturbed by ChecksForgotten in graceful;
-    restarting_fenced: needless_fencing by RestartingFenced in interrupted;
+    restarting_fenced: undisturbed by RestartingFenced in left_out;
     long_absence_flaps: undisturbed by LongAbsenceFlaps in blip_after_boot;
     hold_kept: prompt_stop by HoldKept in refused;
     absence_forgotten: left_cleanly by AbsenceForgotten in absent;

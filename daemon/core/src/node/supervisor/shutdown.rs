@@ -12,6 +12,8 @@ const RELEASE_TIMEOUT_NS: u64 = 60_000_000_000;
 /// A node without resources waits so long for the end of a change of the node configuration, in ns. A change takes 5.5 s at most,
 /// unless a disk hangs.
 const CHANGE_TIMEOUT_NS: u64 = 8_000_000_000;
+/// A graceful restart waits at most so long for the installation of a view, in ns.
+const VIEW_TIMEOUT_NS: u64 = 1_000_000_000;
 /// Heartbeats say "leaving" for at least so many ns, and so many intervals.
 const LEAVE_MIN_NS: u64 = 50_000_000;
 const LEAVE_INTERVALS: u64 = 3;
@@ -27,13 +29,20 @@ pub(super) struct Shutdown {
     pub(super) exit_at_ns: Option<u64>,
     /// The end of an announced graceful restart; 0 for none.
     pub(super) handover_until_ns: u64,
+    /// The end of its wait for an announced view.
+    view_by_ns: Option<u64>,
 }
 
 impl Supervisor {
     /// Ends the daemon's part in the cluster, once a shutdown or a graceful restart has nothing left to wait for.
     pub(super) fn continue_shutdown(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
         if self.shutdown.has_begun() && self.is_handing_over(now_ns) {
-            self.shutdown.exit_at_ns.get_or_insert(now_ns);
+            // The others would install the announced view, and their grants would no longer count here.
+            let is_mid_view = self.membership.announced() != self.membership.installed().view
+                && self.mutation != Mutation::RestartedMidView;
+            if !(is_mid_view && self.shutdown.waits_for_view(now_ns)) {
+                self.shutdown.exit_at_ns.get_or_insert(now_ns);
+            }
         } else if self.shutdown.may_leave(now_ns)
             && !(self.is_needed_by_change() && self.shutdown.waits_for_change(now_ns))
         {
@@ -73,6 +82,12 @@ impl Shutdown {
     fn waits_for_change(&mut self, now_ns: u64) -> bool {
         self.release_by_ns = self.release_by_ns.map(|by_ns| by_ns.min(now_ns + CHANGE_TIMEOUT_NS));
         self.release_by_ns.is_some_and(|by_ns| now_ns < by_ns)
+    }
+
+    /// Whether a graceful restart has time left to wait for a view. Most of its time is for the next daemon.
+    fn waits_for_view(&mut self, now_ns: u64) -> bool {
+        let wait_ns = (self.handover_until_ns.saturating_sub(now_ns) / 4).min(VIEW_TIMEOUT_NS);
+        now_ns < *self.view_by_ns.get_or_insert(now_ns + wait_ns)
     }
 
     /// The gates have just been closed. The daemon stays until its last grant has expired.

@@ -42,8 +42,7 @@ pub(crate) fn note_change(world: &mut World) {
 
 pub(crate) fn observe(world: &mut World) {
     let episode = &world.facts.episode;
-    world.upper.admin.last_word.stopped &=
-        world.facts.common() & !(episode.leaving | episode.starved | episode.interrupted);
+    world.upper.admin.last_word.stopped &= world.facts.common() & !(episode.leaving | episode.starved);
 }
 
 /// These operations are committed next.

@@ -71,7 +71,6 @@ pub(crate) fn reset(world: &World, slot: u8) -> Option<Broken> {
     let is_needed = (episode.impaired & episode.ungated) >> slot & 1 == 1 || is_condemned(world, slot);
     (!is_needed
         && !is_starved(world, slot)
-        && !Exemption::StalledDaemon.excuses((episode.interrupted & episode.ungated) >> slot & 1 == 1)
         && !Exemption::Unprobed.excuses(episode.impaired >> slot & 1 == 1 && is_unprobed(world, slot)))
     .then(|| ("needless_reset", format!("the watchdog of {slot} resets it")))
 }
@@ -141,7 +140,6 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         is_starved(world, slot)
             || is_cut(world, slot, act.fence != Fence::Lease)
             || Exemption::FailedDisk.excuses(is_moved_by(episode.starved))
-            || Exemption::StalledDaemon.excuses(episode.interrupted >> slot & 1 == 1)
             || Exemption::OldBuild
                 .excuses(world.upper.story.old_builds >> slot & 1 == 1 && !episode.replaced.is_empty())
     };

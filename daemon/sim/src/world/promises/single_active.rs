@@ -102,7 +102,7 @@ pub(crate) fn judge(
         || world.facts.accepts(|it| it.resources.iter().any(is_unfenced))
         || name.parse::<IpAddr>().is_err() && !keeps_resources(world, world.facts.desired()?);
     let episode = &world.facts.episode;
-    let left_out: u64 = episode.impaired | episode.cut | episode.starved | episode.interrupted;
+    let left_out: u64 = episode.impaired | episode.cut | episode.starved;
     let is_left_out = left_out & (1 << one | 1 << other) != 0;
     (heard_ns > NOTICE_NS && !Exemption::UnprotectedOverlap.excuses(may_overlap && is_left_out)).then(|| {
         (
