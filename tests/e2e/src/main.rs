@@ -78,6 +78,7 @@ mod promotion;
 mod queued_packets;
 mod quorum;
 mod read_only;
+mod rejoining;
 mod releases;
 mod reload;
 mod reload_links;
@@ -292,6 +293,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         packet_sockets::TESTS,
         freezing::TESTS,
         new_daemon::TESTS,
+        rejoining::TESTS,
         twin::TESTS,
         twins::TESTS,
         codes::TESTS,
