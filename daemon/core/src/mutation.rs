@@ -29,6 +29,22 @@ pub enum Mutation {
     RingSplitsAll,
     /// One of two nodes goes on alone although the other may have done so before.
     StaleSurvives,
+    /// One of two nodes takes the tie-breaking vote without its peer's consent.
+    TieVoteSeized,
+    /// It takes the vote before its peer has seen that it asks for it.
+    TieVoteUnconfirmed,
+    /// It yields the vote while it still has a lease that needed no grant.
+    TieVoteYieldedEarly,
+    /// The vote stays with a node whose resources have moved to its peer.
+    TieVoteStays,
+    /// A graceful restart loses the vote.
+    TieVoteForgotten,
+    /// The node that has the vote needs its peer's grants until it has a view alone.
+    TieVoteUncounted,
+    /// A node that has quorum only by that vote starts a resource without a gate.
+    TieStartsUngated,
+    /// It promotes an instance.
+    TiePromotes,
     /// A majority serves beside a sole survivor that it hears.
     SurvivorUnheeded,
     /// A recovered state does not outrank the one before.

@@ -72,6 +72,11 @@ impl Runtime {
                     "availability_first: {name} runs resources without {absent}, which is unreachable and may \
                  run the same ones. If it is off, run `ringbeat fence {absent} --confirm --reason TEXT`"
                 )
+            } else if membership.is_breaking_tie() {
+                format!(
+                    "{name} continues without {absent} by the tie-breaking vote, and would not after a restart. If \
+                     {absent} is off, run `ringbeat fence {absent} --confirm --reason TEXT`"
+                )
             } else {
                 format!(
                     "{name} continues as the sole survivor: nothing can fail over from it until {absent} can rejoin"
@@ -186,6 +191,7 @@ impl Runtime {
             member: view.has(node.slot()),
         };
         let in_force = self.files.electorate.outgoing().map_or(&*self.info.config, |(before, _)| before);
+        let survivor = membership.survivor().filter(|_| !membership.is_breaking_tie());
         QuorumReport {
             quorate: verdict.quorate,
             why: verdict.why.to_string(),
@@ -196,7 +202,8 @@ impl Runtime {
             quorum: verdict.needed,
             flags: flags(quorum),
             takeover: verdict.takeover().name().to_owned(),
-            survivor: membership.survivor().map(|slot| self.events.name_of(slot)),
+            survivor: survivor.map(|slot| self.events.name_of(slot)),
+            tie_breaker: membership.tie_breaker().map(|slot| self.events.name_of(slot)),
             change: self.change_report(),
             nodes: in_force.nodes().iter().map(node).collect(),
         }

@@ -6,6 +6,7 @@
 mod commands;
 mod comparison;
 mod imports;
+mod tie_vote;
 
 use std::{
     net::Ipv4Addr,
@@ -37,6 +38,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "two_nodes/repaired_by_commands", needs: PACKAGES, timeout: LONG, run: commands::repairs },
     Test { name: "two_nodes/parted", needs: ALL, timeout: LONG, run: parted },
     Test { name: "two_nodes/holder_fences_first", needs: ALL, timeout: LONG, run: holder_fences_first },
+    Test { name: "two_nodes/idle_node_lost", needs: ALL, timeout: LONG, run: tie_vote::resources },
+    Test { name: "two_nodes/idle_beside_an_entry", needs: ALL, timeout: LONG, run: tie_vote::address_entry },
     Test { name: "two_nodes/left_in_order", needs: ALL, timeout: LONG, run: left_in_order },
     Test { name: "two_nodes/changed_alone", needs: ALL, timeout: LONG, run: changed_alone },
     Test { name: "two_nodes/with_a_quorum_device", needs: ALL, timeout: LONG, run: with_a_device },

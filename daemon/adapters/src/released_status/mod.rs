@@ -31,8 +31,8 @@ pub fn read(answer: &DetailedFailoverReport) -> Result<Option<Status>, toml::de:
     for node in &mut status.nodes {
         if let Some(it) = details.nodes.iter().find(|it| it.name == node.name) {
             (node.left_blocked, node.unreachable_ms) = (it.left_blocked, it.unreachable_ms);
-            (node.may_rejoin, node.rejoin_ms) = (it.may_rejoin, it.rejoin_ms);
             node.fence_turn = it.fence_turn;
+            (node.may_rejoin, node.rejoin_ms, node.lost_tie) = (it.may_rejoin, it.rejoin_ms, it.lost_tie);
         }
     }
     let instances: BTreeMap<_, _> =
@@ -51,8 +51,8 @@ pub fn read(answer: &DetailedFailoverReport) -> Result<Option<Status>, toml::de:
 fn node_details(node: &NodeStatus) -> Option<NodeDetails> {
     let mut it = NodeDetails::default();
     (it.left_blocked, it.unreachable_ms) = (node.left_blocked, node.unreachable_ms);
-    (it.may_rejoin, it.rejoin_ms) = (node.may_rejoin, node.rejoin_ms);
     it.fence_turn = node.fence_turn;
+    (it.may_rejoin, it.rejoin_ms, it.lost_tie) = (node.may_rejoin, node.rejoin_ms, node.lost_tie);
     let has_any = it != NodeDetails::default();
     it.name.clone_from(&node.name);
     has_any.then_some(it)

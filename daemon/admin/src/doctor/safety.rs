@@ -75,6 +75,16 @@ fn is_majority(config: &Config) -> bool {
     config.quorum().least(&voters) > voters.all() / 2
 }
 
+/// Whether these are two nodes that pass a tie-breaking vote to the one that serves.
+fn has_tie_vote(config: &Config) -> bool {
+    let (rule, voters) = (config.quorum(), config.voters());
+    config.nodes().len() == 2
+        && config.is_even_pair()
+        && config.corosync().is_none()
+        && rule.is_plain_majority()
+        && rule.expected(&voters) == voters.all()
+}
+
 /// The nodes without which the others have no majority.
 fn of_single_loss(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
     let (rule, voters) = (config.quorum(), config.voters());
@@ -87,7 +97,12 @@ fn of_single_loss(config: &Config, desired: Option<&Desired>) -> Option<Finding>
     let spare = voters.all().saturating_sub(rule.least(&voters));
     let needed = config.nodes().iter().filter(|node| u64::from(node.votes()) > u64::from(spare));
     let needed: Vec<&str> = needed.map(|node| node.name()).collect();
-    let found = format!("if {} vanishes, quorum is lost and nothing fails over", needed.join(" or "));
+    let found = if has_tie_vote(config) {
+        "the node that serves continues if its peer vanishes; if that node vanishes, nothing fails over"
+            .to_owned()
+    } else {
+        format!("if {} vanishes, quorum is lost and nothing fails over", needed.join(" or "))
+    };
     let advice = if config.is_even_pair() {
         "add a witness, or use fence devices with two_node = true in [quorum]"
     } else {
@@ -149,7 +164,9 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
         if desired.resources.is_empty() || desired.resources.iter().any(is_unleased) {
             risks.push("OCF, LSB and systemd resources are started while a lost node may still run them");
         }
-        if config.is_even_pair() {
+        if has_tie_vote(config) {
+            risks.push("addresses and services do not fail over when the node that serves vanishes");
+        } else if config.is_even_pair() {
             risks.push("addresses and services stop when one of the two nodes vanishes");
         } else if !is_majority(config) {
             risks.push("addresses and services stop without a majority");
@@ -280,7 +297,9 @@ mod tests {
             let desired: Desired = toml::from_str(desired).expect("a desired state");
             safety_findings(&config(quorum, nodes), Some(&desired)).remove(0)
         };
-        assert!(takeover("", 2, "").found.starts_with("if n1 or n2 vanishes, quorum is lost"));
+        assert!(takeover("", 2, "").found.ends_with("if that node vanishes, nothing fails over"));
+        let awaits_third = takeover("[quorum]\nexpected_votes = 3", 2, "");
+        assert!(awaits_third.found.starts_with("if n1 or n2 vanishes, quorum is lost"));
         assert_eq!(takeover("[quorum]\nexpected_votes = 5", 3, "").health, Health::Warning);
         assert_eq!(takeover("", 3, "").health, Health::Good);
         let available = "[cluster]\nstonith_enabled = false\navailability_first = true";

@@ -84,6 +84,8 @@ pub struct QuorumAfterLoss {
     pub majority: bool,
     /// Of two nodes: the other one, which can become the sole survivor.
     pub partner: Option<String>,
+    /// The partner has the tie-breaking vote.
+    pub breaks_tie: bool,
 }
 
 /// An `[[address]]`.
@@ -109,11 +111,13 @@ impl MembershipFacts {
         let losses = bits(view.members).map(|slot| {
             let verdict = quorum.after_loss(slot);
             let partner = quorum.voters().partner_of(slot).filter(|it| view.has(*it)).map(&name);
+            let breaks_tie = membership.tie_breaker().is_some_and(|it| it != slot);
             QuorumAfterLoss {
                 node: name(slot),
-                quorate: verdict.quorate,
-                majority: verdict.majority,
+                quorate: verdict.quorate || breaks_tie,
+                majority: verdict.majority || breaks_tie,
                 partner,
+                breaks_tie,
             }
         });
         let addresses = addresses.enumerate().filter_map(|(position, address)| {

@@ -72,6 +72,7 @@ impl<'a> Rehearsal<'a> {
         (status.quorate, status.majority) = (loss.quorate || presumes, loss.majority || presumes);
         for node in status.nodes.iter_mut().filter(|node| node.name == loss.node) {
             (node.state, node.unreachable_ms, node.leaving) = (NodeState::Unclean, Some(0), false);
+            node.lost_tie = loss.breaks_tie;
         }
         self.elect(&loss.node);
         Self { loss: Some(loss), ..self }

@@ -14,7 +14,13 @@ fn effects(settings: &str, kind: &str, facts: &StandbyFacts) -> String {
     for (node, value) in status.nodes.iter_mut().zip(["1", "0", "0"]) {
         node.attributes.insert("proxy".to_owned(), value.into());
     }
-    let loss = QuorumAfterLoss { node: "n1".to_owned(), quorate: true, majority: true, partner: None };
+    let loss = QuorumAfterLoss {
+        node: "n1".to_owned(),
+        quorate: true,
+        majority: true,
+        partner: None,
+        breaks_tie: false,
+    };
     let membership = MembershipFacts { losses: vec![loss], detection_ms: 25, ..MembershipFacts::default() };
     let forecasts = ReadinessCache::default().update(&desired, &status, facts, &membership);
     forecasts[0].effects.iter().map(ToString::to_string).collect()

@@ -29,6 +29,9 @@ pub struct QuorumReport {
     /// The member whose vote alone counts as a majority, because the absent nodes are down.
     #[serde(default)]
     pub survivor: Option<String>,
+    /// Of two nodes: the member that has the tie-breaking vote, and so keeps quorum without the other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tie_breaker: Option<String>,
     /// The change of nodes, votes or rule that is under way.
     #[serde(default)]
     pub change: Option<QuorumChange>,

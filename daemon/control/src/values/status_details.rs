@@ -43,6 +43,9 @@ pub struct NodeDetails {
     pub name: String,
     /// Its daemon has exited without stopping its resources.
     pub left_blocked: bool,
+    /// It is one of two nodes, and the other one continues without it by the tie-breaking vote.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lost_tie: bool,
     /// How long it has been lost or without quorum, while a delay still runs.
     pub unreachable_ms: Option<u64>,
     /// It was lost while no view had quorum, so it may be about to rejoin.

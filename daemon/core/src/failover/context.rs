@@ -24,6 +24,8 @@ pub(super) struct NodeContext {
     pub(super) quorate: bool,
     /// See [`Input::Survivor`](super::Input::Survivor).
     pub(super) has_survivor: bool,
+    /// See [`Input::TieBreak`](super::Input::TieBreak).
+    pub(super) breaks_tie: bool,
     /// See [`Input::Admitted`](super::Input::Admitted).
     pub(super) admitted: View,
     pub(super) authority: Authority,
@@ -48,6 +50,7 @@ impl NodeContext {
             view: View::NONE,
             quorate: false,
             has_survivor: false,
+            breaks_tie: false,
             admitted: View::NONE,
             authority: Authority::default(),
             is_over: true,

@@ -65,6 +65,13 @@ impl Member<'_> {
                 InstanceState::CutOff
             };
         }
+        // The peer may yet become the sole survivor, and would promote its replica by the attributes that it has.
+        let cluster: &Properties = &catalogue.desired.cluster;
+        if self.context.breaks_tie {
+            let accepts_doubles =
+                !cluster.stonith_enabled && cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
+            return if accepts_doubles { InstanceState::Unchecked } else { InstanceState::CutOff };
+        }
         let Some(record) = self.executor.records().get(&act.key) else { return InstanceState::Current };
         let is_outdated: bool = if record.reaches(Role::Promoted) {
             catalogue.lone(&act.key.resource) == Some(Role::Promoted) && self.has_later_primary(&act.key)

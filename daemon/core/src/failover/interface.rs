@@ -76,6 +76,8 @@ pub enum Input {
     },
     /// Right before [`Input::Regular`]: whether that view has a lease by a sole survivor, as if it had a majority.
     Survivor(bool),
+    /// Likewise: whether that lease rests only on the tie-breaking vote of two nodes, so that the peer may be running.
+    TieBreak(bool),
     /// What this node knows of its right to start resources has changed.
     Authority(Authority),
     /// The present view has won or lost its quorum without a change of members.

@@ -88,7 +88,7 @@ impl<'a> Member<'a> {
 
     /// Whether the lease rests on a sole survivor.
     pub const fn has_survivor(self) -> bool {
-        self.context.has_survivor
+        self.context.has_survivor && !self.context.breaks_tie
     }
 
     /// Whether an absent node may still have the lease for a primary.

@@ -298,6 +298,7 @@ impl Membership {
         let keeps = self.was_in_front(view.members) && !self.may_have_missed_view(&view);
         self.step(&view);
         self.install_survivor(&view);
+        self.install_tie(&view);
         if self.ballot(&view).has_quorum(view.members) {
             self.front = view.epoch;
         }
@@ -334,7 +335,7 @@ impl Membership {
     }
 
     /// Whether the choice is installed.
-    fn is_settled(&self) -> bool {
+    pub(super) fn is_settled(&self) -> bool {
         self.stands() && self.installed.view == self.announced.view
     }
 

@@ -2,7 +2,7 @@
 
 use ringbeat_common::view::View;
 
-use super::{Announcement, RecoveryMark, StoreRole};
+use super::{Announcement, RecoveryMark, StoreRole, TieDemand};
 use crate::quorum::Verdict;
 
 /// What goes in.
@@ -77,6 +77,13 @@ pub enum Input {
     AvailabilityFirst(bool),
     /// Whether this node runs a resource that runs on only one node.
     Holder(bool),
+    /// The controller's use for the tie-breaking vote.
+    TieDemand(TieDemand),
+    /// This node's lease needs the peer's grants, and these outlast any lease that was carried over.
+    Granted {
+        /// The installed view.
+        view: View,
+    },
     /// Whether a link of this node that has changed is up, and whether all are down.
     OwnLink(bool, bool),
     /// An interface or a check of this node has recovered.
@@ -142,6 +149,8 @@ pub enum Output {
         /// one. Then nothing that runs here can have been started elsewhere, and the gate of services stays as it is.
         keeps: bool,
     },
+    /// To be done at once: count the votes under the installed view by [`Membership::ballot`](super::Membership::ballot) anew.
+    Recount,
     /// To be sent on every link to each of these slots.
     Send {
         /// A bit for each slot.

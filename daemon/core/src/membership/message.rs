@@ -186,6 +186,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::membership::TieStanding;
 
     fn row(slot: u8, seed: u64) -> Row {
         Row {
@@ -201,7 +202,8 @@ mod tests {
             able: seed ^ 8,
             electorate: seed ^ 9,
             quorum: seed ^ 10,
-            incoming: seed ^ 11,
+            incoming: (seed ^ 11) & !TieStanding::MASK,
+            tie: TieStanding::from_word(seed),
         }
     }
 

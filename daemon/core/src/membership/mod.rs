@@ -44,6 +44,7 @@ mod rows;
 mod survivor;
 #[cfg(test)]
 mod tests;
+mod tie;
 
 use std::collections::VecDeque;
 
@@ -70,6 +71,8 @@ use self::row::Row;
 use self::rows::Rows;
 pub use self::survivor::StoreRole;
 use self::survivor::Survivor;
+use self::tie::TieVote;
+pub use self::tie::{TieDemand, TieStanding};
 use crate::limits::{
     SETTLE_INTERVALS, START_WAIT_INTERVALS, START_WAIT_MAX_NS, START_WAIT_MIN_NS, YIELD_INTERVALS, YIELDS_MAX,
 };
@@ -147,6 +150,7 @@ pub struct Membership {
     lost: LostRing,
     ring_check: RingCheck,
     survivor: Survivor,
+    tie: TieVote,
     recovery: RecoveryMark,
     confirmation: Confirmation,
     /// Until it is done, the electorate before it is in force.
@@ -249,6 +253,7 @@ impl Membership {
             lost: LostRing::default(),
             ring_check: RingCheck::NEW,
             survivor: Survivor::default(),
+            tie: TieVote::default(),
             recovery: RecoveryMark::default(),
             confirmation,
             underway: change,
@@ -328,6 +333,8 @@ impl Membership {
             }
             Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
             Input::Holder(is_holder) => self.survivor.is_holder = Some(is_holder),
+            Input::TieDemand(demand) => self.tie.demand = demand,
+            Input::Granted { view } => self.tie.granted = view,
             Input::OwnLink(is_up, is_deaf) => self.link_changed(is_up, is_deaf, now_ns),
             Input::Listen => self.listen(now_ns),
             Input::Recover { members } => self.recover(members),
@@ -355,6 +362,7 @@ impl Membership {
         self.check_ring(now_ns);
         self.look_around(now_ns);
         self.look_at_survivors(now_ns);
+        self.look_at_tie();
         self.decide(now_ns);
         self.tell_quorum();
         self.send(now_ns);

@@ -84,6 +84,11 @@ impl Membership {
         peer.shown.direct >> own & 1 != 0 && u64::from(behind) <= number - self.news
     }
 
+    /// The same for the peer in this slot.
+    pub(super) fn is_known_to(&self, slot: u8) -> bool {
+        self.knows_us(&self.peers[usize::from(slot)])
+    }
+
     /// Whether a peer has yet to say what this node waits for.
     fn is_waited_for(&self, slot: u8) -> bool {
         let (view, at) = (self.announced.view, usize::from(slot));

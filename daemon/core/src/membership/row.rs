@@ -2,8 +2,8 @@
 
 use ringbeat_common::view::View;
 
-use super::RecoveryMark;
 use super::joint::joint_id;
+use super::{RecoveryMark, TieStanding};
 use crate::quorum::{Said, Standing};
 
 /// Words of a row on the wire.
@@ -42,6 +42,8 @@ pub struct Row {
     pub quorum: u64,
     /// The config version that it is ready to go over to, 0 for none; and whether it has parted with the one before.
     pub incoming: u64,
+    /// Its part in the tie-breaking vote of two nodes.
+    pub tie: TieStanding,
 }
 
 impl Row {
@@ -161,7 +163,7 @@ impl Row {
             self.able,
             self.electorate,
             self.quorum,
-            self.incoming,
+            self.incoming | self.tie.to_word(),
         ]
     }
 
@@ -184,7 +186,8 @@ impl Row {
             able: words[9],
             electorate: words[10],
             quorum: words[11],
-            incoming: words[12],
+            incoming: words[12] & !TieStanding::MASK,
+            tie: TieStanding::from_word(words[12]),
         })
     }
 }

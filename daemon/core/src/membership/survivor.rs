@@ -71,7 +71,7 @@ pub(super) struct Survivor {
 }
 
 impl Membership {
-    /// The member whose vote alone carries the installed view.
+    /// The member whose vote alone carries the installed view, also if that is by the tie-breaking vote.
     pub const fn survivor(&self) -> Option<u8> {
         self.survivor.installed
     }
@@ -246,7 +246,7 @@ impl Membership {
     }
 
     /// Whether the store's role is of the nodes and votes that are in force.
-    fn store_votes_here(&self) -> bool {
+    pub(super) fn store_votes_here(&self) -> bool {
         let voters = self.quorum.voters();
         let votes = bits(voters.everybody).map(|slot| (slot, voters.votes[usize::from(slot)]));
         self.survivor.store.electorate == Electorate::new(votes).digest()
@@ -279,6 +279,7 @@ impl Membership {
         view == self.announced.view
             && (self.quorum.survivor_among(view.members) != self.survivor.installed
                 || self.quorum.survivor_outside(view.members) != self.survivor.outside
+                || self.is_tie_outdated()
                 || bits(view.members).filter_map(|slot| self.row(slot)).any(recovers))
     }
 
@@ -319,11 +320,12 @@ impl Membership {
         }
     }
 
-    /// How votes count under a view that rests on a survivor, or that stands back for one: then no vote counts.
+    /// How votes count under a view that rests on one node, or that stands back for a survivor: then no vote counts.
     pub(super) fn survivor_ballot(&self, view: &View) -> Option<Ballot> {
         let Survivor { installed, outside, .. } = self.survivor;
         let mut votes = [0; NODES_MAX];
         installed.into_iter().for_each(|slot| votes[usize::from(slot)] = 1);
-        (*view == self.installed.view && installed.or(outside).is_some()).then(|| Ballot::majority(&votes))
+        let applies = *view == self.installed.view && installed.or(outside).is_some();
+        applies.then(|| Ballot::majority(&votes)).or_else(|| self.tie_ballot())
     }
 }

@@ -161,6 +161,7 @@ impl Cluster {
                 | Output::RingReach { .. }
                 | Output::Outlived { .. }
                 | Output::Recovery(_)
+                | Output::Recount
                 | Output::Recovered { .. } => {}
             }
         }

@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::controller::Roster;
 use crate::failover::{Beginning, PreparedStart};
+use crate::membership::TieDemand;
 use crate::membership::electorate::Electorate;
 use crate::policy::signal::FaultyPort;
 use crate::state::StoreRole;
@@ -53,6 +54,8 @@ pub enum ToSupervisor {
     Holder(bool),
     /// Whether this node is cut off from a client network, and runs nothing at all.
     Idle(bool),
+    /// This node's use for the tie-breaking vote of two nodes.
+    Tie(TieDemand),
     /// With availability first: an interface or a check has recovered. The heartbeat links may be about to.
     Listen,
     /// An administrator has confirmed that all nodes but these members are off.
@@ -156,8 +159,10 @@ pub struct ViewStatus {
     pub quorate: Option<bool>,
     /// The gate of resources is closed.
     pub is_silent: bool,
-    /// The lease rests on a sole survivor.
+    /// The lease rests on one node: a sole survivor, or this node with the tie-breaking vote.
     pub has_survivor: bool,
+    /// It is the tie-breaking vote, so the peer may be running.
+    pub breaks_tie: bool,
     /// There is a sole survivor, and it is not a member.
     pub has_survivor_outside: bool,
     /// Rises when other nodes may have served without this one, and no member can tell.

@@ -296,6 +296,8 @@ pub(super) enum Reason {
     NoLease,
     /// It may still run on a lost host that cannot be fenced.
     OutOfReach,
+    /// It has no gate, and this node has quorum only by the tie-breaking vote.
+    TieOnly,
     /// It may run on a pending host.
     Unprobed,
     Orphan,

@@ -643,7 +643,8 @@ fn hosts<'a>(desired: &'a Desired, status: &'a Status) -> Vec<Host<'a>> {
             excused: node.released && settings.is_some_and(|node| node.maintenance),
             unreachable_ms: node.unreachable_ms,
             rejoin_ms: if node.may_rejoin { node.rejoin_ms.unwrap_or(super::REJOIN_MS) } else { 0 },
-            left_blocked: node.left_blocked,
+            left_blocked: node.left_blocked
+                || node.may_outlive_tie(&desired.cluster) && !desired.cluster.stonith_enabled,
             probed: node.probed,
             silent: node.silent,
             reaches_gateway: node.reaches_gateway(),

@@ -56,6 +56,9 @@ impl Board<'_> {
             Reason::OutOfReach if self.hosts.iter().any(|it| it.excused) => {
                 "it may still run, perhaps under a former name, on an absent node; a node in maintenance is not fenced"
             }
+            Reason::TieOnly => {
+                "it needs fencing, and waits until the lost node is back, fenced or confirmed off"
+            }
             Reason::OutOfReach => "it may still run on a lost node that cannot be fenced",
             Reason::Unprobed => "it may run on a node that has not reported its resources yet",
             Reason::Orphan if found.copy.is_some() => "no more clone instances are needed",

@@ -45,6 +45,7 @@ mod graph;
 pub mod hold;
 mod inherit;
 mod lookout;
+mod lost_tie;
 mod merge;
 mod migration;
 mod notice;

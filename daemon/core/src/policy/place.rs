@@ -221,6 +221,9 @@ impl Board<'_> {
         if present.is_none() && self.may_run_on_blocked(unit) {
             return self.finish(unit, None, Reason::OutOfReach, true);
         }
+        if present.is_none() && stop.is_none() && self.start_awaits_peer(unit) {
+            return self.finish(unit, None, Reason::TieOnly, true);
+        }
         if present.is_none() && stop.is_none() && self.may_run_on_pending(unit) {
             return self.finish(unit, None, Reason::Unprobed, true);
         }

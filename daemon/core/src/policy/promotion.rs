@@ -102,7 +102,8 @@ impl Board<'_> {
     fn may_promote(&self, copy: UnitId) -> bool {
         let frozen = !self.has_quorum() && self.desired.cluster.no_quorum_policy == NoQuorumPolicy::Freeze;
         let is_unsure = self.singles(copy).iter().any(|single| self.may_run_on_blocked(*single));
-        !frozen && !is_unsure && !self.has_unknown_role(self.outermost(copy))
+        let waits = self.singles(copy).iter().any(|single| self.promotion_awaits_peer(*single));
+        !frozen && !is_unsure && !waits && !self.has_unknown_role(self.outermost(copy))
             || self.role_of(copy) == Role::Promoted
     }
 

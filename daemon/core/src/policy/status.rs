@@ -92,6 +92,9 @@ pub struct NodeStatus {
     /// Its daemon has ended without stopping its resources: after a failed stop, or as the peer of a sole survivor.
     #[serde(default, skip_serializing_if = "is_false")]
     pub left_blocked: bool,
+    /// It is one of two nodes, and the other one continues without it by the tie-breaking vote.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub lost_tie: bool,
     /// How long it has been lost, or a member without quorum, in ms. None: it is neither, or every delay is over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable_ms: Option<u64>,
@@ -138,6 +141,7 @@ impl NodeStatus {
             leaving: false,
             released: false,
             left_blocked: false,
+            lost_tie: false,
             unreachable_ms: None,
             may_rejoin: false,
             rejoin_ms: None,

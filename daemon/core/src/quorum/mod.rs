@@ -166,6 +166,8 @@ pub struct Quorum {
     /// Nodes whose vote alone counts as a majority.
     survivors: u64,
     known_survivors: u64,
+    /// This node is one of two, and has their tie-breaking vote.
+    has_tie_vote: bool,
     /// See [`Self::keep_quorum`].
     kept_epoch: Option<u64>,
     /// See [`Self::confirm_absent`]; it lasts until the members change.
@@ -199,6 +201,7 @@ impl Quorum {
             incoming: None,
             survivors: 0,
             known_survivors: 0,
+            has_tie_vote: false,
             kept_epoch: None,
             confirmed_members: None,
             verdict: Verdict {
@@ -258,17 +261,30 @@ impl Quorum {
         }
     }
 
+    /// With the tie-breaking vote of two nodes, this node's vote counts as a majority, like that of a sole survivor.
+    pub fn set_tie_vote(&mut self, has_tie_vote: bool) {
+        if std::mem::replace(&mut self.has_tie_vote, has_tie_vote) != has_tie_vote {
+            self.judge_anew();
+        }
+    }
+
+    /// Whether a view of these would have a majority only by the tie-breaking vote.
+    pub fn rests_on_tie_vote(&self, members: u64) -> bool {
+        self.survivors & members == 0 && self.survivor_among(members).is_some()
+    }
+
     /// A sole survivor that is not among these. It may serve, so they must not.
     pub fn survivor_outside(&self, members: u64) -> Option<u8> {
         bits(self.known_survivors & !members).next().filter(|_| self.survivors & members == 0)
     }
 
-    /// The sole survivor that a view of these would rest on; none if they have a majority, or while votes change.
+    /// The sole survivor or tie-breaker that a view of these would rest on; none if they have a majority, or while votes change.
     pub fn survivor_among(&self, members: u64) -> Option<u8> {
         let is_needed = !self.config.rule.provisional
             && self.incoming.is_none()
             && !self.config.voters.is_majority(members);
-        bits(self.survivors & members).next().filter(|_| is_needed)
+        let tie_breaker = u64::from(self.has_tie_vote) << self.config.own;
+        bits((self.survivors | tie_breaker) & members).next().filter(|_| is_needed)
     }
 
     /// Takes one input.
@@ -497,7 +513,8 @@ impl Quorum {
         // Between two nodes a quorum device keeps the last word.
         if let Some(by) = survivor.filter(|_| is_confirmed || rule.device.is_none() || !rule.is_pair(voters))
         {
-            return Verdict { quorate: true, why: Why::Survivor { by }, ..verdict };
+            let why = if self.rests_on_tie_vote(members) { Why::TieWon { by } } else { Why::Survivor { by } };
+            return Verdict { quorate: true, why, ..verdict };
         }
         let missing = voters.everybody & !members;
         // A minority waits for its recovery.

@@ -173,6 +173,12 @@ impl Rule {
         self.last_man_standing || self.allow_downscale
     }
 
+    /// Whether no option gives quorum to less than a majority of the nodes' votes, or says how a tie is decided.
+    pub const fn is_plain_majority(&self) -> bool {
+        let decides_ties = self.two_node || self.auto_tie_breaker.is_some() || self.device.is_some();
+        !decides_ties && !self.is_dynamic() && !self.provisional
+    }
+
     /// The votes that are expected at first.
     pub fn expected(&self, voters: &Voters) -> u32 {
         self.expected_votes.unwrap_or_else(|| voters.all() + self.device.map_or(0, |device| device.votes))

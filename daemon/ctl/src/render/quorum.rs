@@ -29,6 +29,9 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
         TakeoverRule::Unknown => (Tone::Plain, report.takeover.as_str()),
     };
     line("takeover", tone, takeover);
+    if let Some(node) = &report.tie_breaker {
+        line("tie_breaker", Tone::Plain, node);
+    }
     if let Some(change) = &report.change {
         let tone = if change.can_begin { Tone::Warning } else { Tone::Bad };
         line("change", tone, &change_progress(change));
@@ -80,6 +83,7 @@ mod tests {
             |id: u8| QuorumNode { id, name: format!("n{id}"), votes: 1, witness: id == 3, member: id != 1 };
         let members = vec!["n2".to_owned(), "n3".to_owned()];
         let mut report = QuorumReport {
+            tie_breaker: None,
             quorate: true,
             why: "enough votes".to_owned(),
             view: Some(ViewReport { epoch: 9, proposer: "n2".to_owned(), members, config: 1 }),

@@ -234,12 +234,16 @@ fn notes(nodes: usize, links: usize, two_node: bool) -> Vec<&'static str> {
         (two_node && links == 1, "only one link: if that network fails, a node is fenced"),
         (two_node, "add a fence device for each node with `ringbeat stonith add`"),
         (
-            nodes > 1 && links == 1 && !two_node,
+            nodes == 2 && links == 1 && !two_node,
+            "only one link: if that network fails, only the node that serves keeps quorum",
+        ),
+        (
+            nodes > 2 && links == 1 && !two_node,
             "only one link: if that network fails, the cluster loses quorum",
         ),
         (
             nodes == 2 && !two_node,
-            "two nodes need a witness, --two-node with fencing, or availability_first to fail over from a node that vanishes",
+            "two nodes need a witness, --two-node with fencing, or availability_first to fail over when the node that serves vanishes",
         ),
         (
             nodes > 2 && nodes.is_multiple_of(2),

@@ -35,6 +35,8 @@ pub(super) struct Electorate {
     is_backed: bool,
     /// The sole survivor, if there is one now.
     survivor: u64,
+    /// The slot of the one of two nodes that has the tie-breaking vote.
+    tie_breaker: Option<u8>,
     /// One of two nodes takes over from a peer that is only lost.
     is_availability_first: bool,
     assumed: Option<String>,
@@ -46,6 +48,9 @@ pub(super) struct Judgement {
     pub(super) quorate: bool,
     /// Whether they have more than half of all votes: only then is there a lease.
     pub(super) majority: bool,
+    /// That majority rests on the tie-breaking vote of two nodes.
+    #[serde(skip)]
+    pub(super) breaks_tie: bool,
     why: String,
     votes: u32,
     needed: u32,
@@ -75,12 +80,14 @@ impl Electorate {
         let here = report.nodes.iter().filter(|node| node.member);
         let members = here.fold(0u64, |set, node| set | bit(slot(node.id)));
         let survivor = report.nodes.iter().find(|node| report.survivor.as_ref() == Some(&node.name));
+        let tie_breaker = report.nodes.iter().find(|node| report.tie_breaker.as_ref() == Some(&node.name));
         let is_joint =
             report.change.as_ref().is_some_and(|change| ChangeStage::of(&change.stage) == ChangeStage::Joint);
         Self {
             nodes: report.nodes.iter().map(|node| (node.name.clone(), slot(node.id))).collect(),
             is_backed: report.total_votes > voters.of(members),
             survivor: survivor.map_or(0, |node| bit(slot(node.id))),
+            tie_breaker: tie_breaker.map(|node| slot(node.id)),
             is_availability_first: false,
             voters,
             rule,
@@ -144,6 +151,7 @@ impl Electorate {
             standing,
             is_backed,
             survivor,
+            tie_breaker: None,
             is_availability_first,
             assumed,
         }
@@ -196,6 +204,7 @@ impl Electorate {
             self.agree(&mut machine);
         }
         machine.set_survivors(self.survivor_after(lost, left), rest);
+        machine.set_tie_vote(self.tie_breaker == Some(own));
         let verdict = *machine.verdict();
         let (quorate, why) = if rest == 0 {
             (false, "no node is left".to_owned())
@@ -208,6 +217,7 @@ impl Electorate {
         Judgement {
             quorate,
             majority: verdict.majority,
+            breaks_tie: machine.rests_on_tie_vote(rest),
             why,
             votes: verdict.votes,
             needed: verdict.needed,

@@ -136,6 +136,9 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<Exit, Fa
 fn judge(status: &mut Status, quorum: Option<&Judgement>) {
     if let Some(quorum) = quorum {
         (status.quorate, status.majority) = (quorum.quorate, quorum.majority);
+        for node in status.nodes.iter_mut().filter(|node| node.state == NodeState::Unclean) {
+            node.lost_tie = quorum.breaks_tie;
+        }
     }
 }
 

@@ -58,6 +58,8 @@ fn firewalled_pair(plan: &mut Plan) {
     firewalled(plan);
     (plan.nodes, plan.votes, plan.faults) =
         (2, vec![1; 2], vec![(200 * MS, 2600 * MS, Fault::RingOnly(0, 1))]);
+    // So there is no tie-breaking vote.
+    plan.has_ungated_clients = true;
 }
 
 /// The last of three nodes gets a majority of the votes by a reload, and is cut off during the joint view. The other two crash

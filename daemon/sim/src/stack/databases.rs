@@ -53,7 +53,7 @@ fn configuration(dice: &mut SplitMix, is_leased: bool) -> Desired {
 }
 
 /// The number's lowest bit chooses the agent, and the next one the protection.
-fn seed(number: u64) -> Seed {
+pub(super) fn seed(number: u64) -> Seed {
     let mut dice = SplitMix::new(number.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x6461_7461);
     let (agent, is_leased) =
         ([DatabaseAgent::Pgsql, DatabaseAgent::Paf][(number % 2) as usize], number & 2 == 0);

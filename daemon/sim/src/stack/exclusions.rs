@@ -53,6 +53,8 @@ fn back_at_once(number: u64) -> Seed {
         Fault::Kill(standby),
     );
     seed.plan.faults.push(kill);
+    // With `two_node`, the holder has no tie-breaking vote to fall back on.
+    seed.plan.two_node = nodes == 2 && seed.dice.permille(500);
     // More than two nodes do not depend on the notice.
     seed.plan.has_crash_notice = nodes == 2 || seed.dice.permille(300);
     (seed.plan.extra_count, seed.plan.trouble_ns) = (15, 2500 * MS);

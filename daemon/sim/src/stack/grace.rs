@@ -26,7 +26,9 @@ fn blips(number: u64) -> Seed {
         seed = seed.with(faults);
     }
     seed.plan.trouble_ns = 9500 * MS;
-    seed.story.steady = Some((1500 * MS, if is_blackout { Steady::Resources } else { Steady::Fenced }));
+    // One of two nodes keeps quorum by the tie-breaking vote, so it takes over like a majority.
+    let has_no_quorum = is_blackout && seed.plan.nodes > 2;
+    seed.story.steady = Some((1500 * MS, if has_no_quorum { Steady::Resources } else { Steady::Fenced }));
     seed
 }
 

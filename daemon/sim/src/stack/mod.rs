@@ -34,6 +34,7 @@ mod startup;
 mod statements;
 mod survivors;
 mod takeovers;
+mod tie_vote;
 
 use ringbeat_core::mutation::Mutation;
 

@@ -11,7 +11,7 @@ use crate::world::plan::{Fault, MS};
 use crate::world::promises::undisturbed::Steady;
 use crate::world::story::Deed;
 
-const DATABASE: &str = "clone = [{ name = 'dbs', of = 'db', promotable = true, notify = true }]
+pub(super) const DATABASE: &str = "clone = [{ name = 'dbs', of = 'db', promotable = true, notify = true }]
     [[resource]]
     name = 'db'
     kind = 'ocf'

@@ -392,6 +392,7 @@ impl World {
             Event::Look => {
                 self.observe();
                 self.look_at_service();
+                self.wrong.extend(promises::tie::interrupted(self));
                 promises::single_active::forget_ended(self);
                 let moved = promises::clients::moved(self);
                 self.wrong.extend(moved);

@@ -12,7 +12,7 @@ use crate::exemptions::Exemption;
 use crate::invariants::one_holder;
 use crate::world::node::{Node, TOKEN_DEADLINES};
 use crate::world::plan::{Fault, MS, Plan, US};
-use crate::world::promises::clients;
+use crate::world::promises::{clients, tie};
 use crate::world::{Event, LOOK_NS, World};
 use ringbeat_core::node::supervisor::Input;
 
@@ -133,6 +133,7 @@ impl World {
                 self.note(|| format!("{slot} serves {resource}"));
             }
         }
+        self.wrong.extend(tie::doubled(self));
         self.look_at_all(slot);
         self.check_addresses(slot);
     }

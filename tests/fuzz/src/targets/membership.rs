@@ -140,6 +140,7 @@ fn drain(node: &mut Membership, announced: &mut View, now_ns: u64) {
             | Output::Withhold { .. }
             | Output::Recovered { .. }
             | Output::Recovery(_)
+            | Output::Recount
             | Output::Track { .. } => {}
         }
     }

@@ -34,6 +34,9 @@ impl<'a> StatusSource<'a> {
         let mut status =
             book.status(catalogue, &context.config.peers, context.moment(now_ns), context.quorate)?;
         status.majority |= context.has_survivor;
+        for node in status.nodes.iter_mut().filter(|node| node.state != NodeState::Online) {
+            node.lost_tie = context.breaks_tie;
+        }
         block_ungated(context, book, &mut status, &catalogue.desired);
         let is_online =
             |name: &str| status.nodes.iter().any(|it| it.name == name && it.state == NodeState::Online);

@@ -205,6 +205,26 @@ fn a_survivor_starts_it_if_the_user_accepts_two_copies() {
 }
 
 #[test]
+fn the_agent_of_a_primary_is_cut_off_while_its_node_only_breaks_the_tie() {
+    use crate::failover::InstanceState::{Current, CutOff};
+
+    let text = format!("{UNFENCED}{DUMMY}[[clone]]\nname = \"dbs\"\nof = \"db\"\npromotable = true\n");
+    for (breaks_tie, state) in [(true, CutOff), (false, Current)] {
+        let mut cluster = Cluster::new(2, &text);
+        cluster.run();
+        cluster.feed(0, Input::Attribute { name: "master-db".to_owned(), value: Some("10".to_owned()) });
+        cluster.turn();
+        let (_, promotion) = cluster.acts.iter().find(|(_, act)| act.task == Task::Promote).unwrap().clone();
+        cluster.run();
+        cluster.quorate = true;
+        cluster.feed(0, Input::Survivor(true));
+        cluster.feed(0, Input::TieBreak(breaks_tie));
+        cluster.view(0b01);
+        assert_eq!(cluster.daemon(0).member().instance_state(&promotion), state);
+    }
+}
+
+#[test]
 fn a_survivor_does_not_promote_beside_a_primary_without_a_gate() {
     let text = format!("{UNFENCED}{DUMMY}[[clone]]\nname = \"dbs\"\nof = \"db\"\npromotable = true\n");
     let score =

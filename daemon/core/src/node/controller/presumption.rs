@@ -3,8 +3,9 @@
 use super::Output;
 use crate::failover::Member;
 use crate::limits::LISTEN_NS;
+use crate::membership::TieDemand;
 use crate::node::messages::ToSupervisor;
-use crate::policy::desired::Properties;
+use crate::policy::desired::{NoQuorumPolicy, Properties};
 use crate::policy::signal::{NodeSignal, PortFault, SignalKind};
 
 /// The gateways are lost once none has answered for so long, in ns.
@@ -19,6 +20,10 @@ pub(super) struct Presumption {
     pub(super) may_presume: bool,
     is_holder: Option<bool>,
     is_idle: bool,
+    tie_demand: TieDemand,
+    is_two_node: bool,
+    /// A node without quorum may fence its peer, so the turns to fence decide a tie.
+    fences_without_quorum: bool,
 }
 
 /// The results of the ping check of the gateways.
@@ -52,6 +57,9 @@ impl GatewayState {
 
 impl Presumption {
     pub(super) fn configure(&mut self, cluster: &Properties, is_two_node: bool) {
+        self.is_two_node = is_two_node;
+        self.fences_without_quorum =
+            cluster.stonith_enabled && cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
         self.is_availability_first = cluster.is_availability_first(is_two_node);
         let new = GatewayState { is_reached: self.may_presume, latest: None, steady_at_ns: None };
         let gateways = self.gateways.take().unwrap_or(new);
@@ -73,8 +81,19 @@ impl Presumption {
         let is_cut_off =
             |signal| matches!(signal, NodeSignal::FaultyPort(port) if port.fault >= PortFault::CutOff);
         let is_idle = member.signals(SignalKind::FaultyPort).any(is_cut_off) && member.is_idle();
+        let demand = if self.is_availability_first || self.fences_without_quorum {
+            TieDemand::Disabled
+        } else if !self.is_two_node
+            && member.is_even_pair()
+            && member.running().any(|key| member.is_started(key))
+        {
+            TieDemand::Active
+        } else {
+            TieDemand::Idle
+        };
         [
             (std::mem::replace(&mut self.is_idle, is_idle) != is_idle).then_some(ToSupervisor::Idle(is_idle)),
+            (std::mem::replace(&mut self.tie_demand, demand) != demand).then_some(ToSupervisor::Tie(demand)),
             (self.is_holder.replace(is_holder) != Some(is_holder)).then_some(ToSupervisor::Holder(is_holder)),
             (std::mem::replace(&mut self.may_presume, may) != may)
                 .then_some(ToSupervisor::AvailabilityFirst(may)),

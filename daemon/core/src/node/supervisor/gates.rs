@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use ringbeat_common::event::Event as KernelEvent;
-use ringbeat_common::lease::{self, Ballot, Installation, PROMISE_QUARTERS, Words};
+use ringbeat_common::lease::{self, Ballot, Installation, PROMISE_QUARTERS, Whole, Words};
 use ringbeat_common::limits::{ADDRESSES_MAX, LEASE_MAX_NS, SERVICE_GATE};
 use ringbeat_common::view::View;
 
@@ -95,7 +95,7 @@ pub(super) fn serves(table: &impl Words) -> bool {
     table.load(lease::GATES + 2 * SERVICE_GATE) != 0
 }
 
-fn alone_from_ns(table: &impl Words) -> Option<u64> {
+pub(super) fn alone_from_ns(table: &impl Words) -> Option<u64> {
     Some(table.load(lease::ALONE_FROM_NS)).filter(|from_ns| *from_ns != u64::MAX)
 }
 
@@ -238,6 +238,19 @@ impl Gates {
             self.all[gate].owned = true;
             out.push_back(Output::Gate { gate, change: GateChange::Assigned, stamp_ns: now_ns });
         }
+    }
+
+    /// Installs the present view again, with other votes. Each gate stays as it is, and carries its lease.
+    pub(super) fn recount(&mut self, ballot: &Ballot, own: u8, kernel: &mut impl Kernel) {
+        let (view, owned, now_ns) = (lease::installed(kernel), lease::owned(kernel), kernel.now_ns());
+        let not_before_ns = kernel.load(lease::NOT_BEFORE_NS);
+        let was_open = serves(kernel);
+        kernel.install(&Installation { view, not_before_ns, own, ballot, owned, keeps: true, now_ns });
+        // That shuts a gate of resources which has had no lease yet, and the controller opens it only once in each view.
+        if was_open {
+            lease::open_services::<Whole, _>(kernel, &view);
+        }
+        self.alone_at_ns = alone_from_ns(kernel);
     }
 
     /// Shortens the wait for earlier promises, because a peer may have given its lease up.

@@ -13,6 +13,7 @@ mod reload;
 mod shutdown;
 mod silence;
 mod takeover;
+mod tie;
 mod watchdog;
 
 use std::collections::VecDeque;
@@ -178,6 +179,7 @@ impl Supervisor {
             // Peers choose by the first row, which is out before the controller has said this.
             supervisor.membership.resume_serving();
         }
+        supervisor.resume_tie_vote(kernel);
         // First, or a sole survivor would give up its view in a graceful restart.
         let stored = membership::Input::Stored(startup.store, startup.recovery, startup.may_presume);
         supervisor.update_views(stored, kernel, now_ns);
@@ -257,6 +259,7 @@ impl Supervisor {
         let is_due = |at_ns: Option<u64>| at_ns.is_some_and(|at_ns| at_ns <= now_ns);
         self.continue_change(kernel, now_ns);
         self.renew_view(kernel, now_ns);
+        self.check_granted(kernel, now_ns);
         if is_due(self.detector.next_timeout()) {
             self.detector.handle(detector::Input::Timeout, now_ns);
             self.drain_peers(kernel, now_ns);
@@ -325,6 +328,7 @@ impl Supervisor {
             }
             ToSupervisor::Holder(is) => self.update_views(membership::Input::Holder(is), kernel, now_ns),
             ToSupervisor::Idle(is_idle) => self.is_idle = is_idle,
+            ToSupervisor::Tie(it) => self.update_views(membership::Input::TieDemand(it), kernel, now_ns),
             ToSupervisor::Listen => self.update_views(membership::Input::Listen, kernel, now_ns),
             ToSupervisor::Recover(members) => {
                 self.update_views(membership::Input::Recover { members }, kernel, now_ns)
@@ -505,6 +509,7 @@ impl Supervisor {
         if !self.config.has_ungated_clients {
             self.membership.read_promises(kernel);
         }
+        self.membership.allow_tie_vote(!self.config.has_ungated_clients);
         self.membership.handle(input, now_ns);
         self.drain_views(kernel);
     }
@@ -526,6 +531,7 @@ impl Supervisor {
                 membership::Output::Install { installed, owned, keeps } => {
                     self.install(installed.view, owned, keeps, kernel)
                 }
+                membership::Output::Recount => self.recount(kernel),
                 membership::Output::Judged(verdict) => self.judged(&verdict, kernel.now_ns()),
                 membership::Output::Send { to, bytes, is_routine } => {
                     self.outputs.push_back(Output::Send { to, bytes, is_routine })
@@ -559,6 +565,7 @@ impl Supervisor {
             quorate: self.membership.quorum().verdict().decided(),
             is_silent: !gates::serves(kernel),
             has_survivor: self.membership.survivor().is_some(),
+            breaks_tie: self.membership.is_breaking_tie(),
             has_survivor_outside: self.membership.survivor_outside().is_some(),
         };
         let has_majority = status.quorate == Some(true) && ballot.has_quorum(view.members);

@@ -46,7 +46,7 @@ pub(crate) struct Episode {
 impl World {
     pub(super) fn observe_episode(&mut self) {
         let (all, starved) = (self.slots(|_| true), self.starved());
-        let common: u64 = self.facts.common();
+        let common: u64 = self.facts.common() | self.facts.pair.holder.map_or(0, |holder| 1 << holder.slot);
         let ungated = self.slots(|slot| self.upper.machines[usize::from(slot)].has_ungated());
         let armed = self.slots(|slot| self.upper.machines[usize::from(slot)].watchdog.is_some());
         let leaving = self.slots(|slot| self.nodes[usize::from(slot)].daemon.is_leaving);

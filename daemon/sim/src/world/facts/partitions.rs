@@ -4,6 +4,7 @@ use ringbeat_core::membership::choice::bits;
 
 use crate::world::World;
 use crate::world::plan::MS;
+use crate::world::promises::tie::{self, SoleHolder};
 
 /// Nodes that can join each other have a common view, and have stored it, within this time.
 pub(super) const SETTLED_NS: u64 = 1500 * MS;
@@ -24,6 +25,8 @@ pub(crate) struct PairHistory {
     /// The nodes that were together with the peer until its daemon ended, and have heard its kernel since.
     outlived: u64,
     together_ns: Option<u64>,
+    /// The node that must go on without the other.
+    pub(crate) holder: Option<SoleHolder>,
 }
 
 impl World {
@@ -55,6 +58,7 @@ impl World {
         }
         pair.outlived &= left & pair.current;
         pair.together_ns = is_together.then(|| pair.together_ns.unwrap_or(self.now_ns));
+        self.facts.pair.holder = tie::sole_holder(self);
     }
 
     /// The nodes whose disk says that they are the sole survivor.

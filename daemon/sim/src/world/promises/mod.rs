@@ -21,5 +21,6 @@ pub(crate) mod one_engine;
 pub(crate) mod operations;
 pub(crate) mod progress;
 pub(crate) mod single_active;
+pub(crate) mod tie;
 pub(crate) mod timely;
 pub(crate) mod undisturbed;

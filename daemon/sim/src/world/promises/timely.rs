@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringbeat_common::lease::{self, Words as _};
 use ringbeat_core::failover::{Key, watchdog_wait_ms};
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::silence_protection_ms;
@@ -320,11 +321,16 @@ fn unstopped(world: &World, desired: &Desired, resource: &Resource) -> Option<Br
         && (world.plan.two_node
             || is_availability_first(world)
             || world.facts.episode.dead | world.facts.episode.leaving != 0);
+    let breaks_tie = |slot: u8| {
+        let table = &world.nodes[usize::from(slot)].kernel.table;
+        world.plan.nodes == 2 && table.load(lease::ALONE_FROM_NS) != u64::MAX
+    };
     let slot = bits(network.running).filter(|_| !may_be_alone).find(|slot| {
         let (heard, machine) = (network.heard[usize::from(*slot)], &world.upper.machines[usize::from(*slot)]);
         machine.agents.running.get(&key).is_some_and(|it| must_end(it.role))
             && !world.plan.has_quorum(heard)
             && heard & world.survivors() == 0
+            && !breaks_tie(*slot)
             && !held::is_kept(world, &resource.name, *slot)
     })?;
     let is_excused = || {

@@ -92,6 +92,7 @@ impl Book {
                 left_blocked: traits.is_leaving
                     && state == NodeState::Unclean
                     && node.records.values().any(has_failed_stop),
+                lost_tie: false,
                 unreachable_ms: None,
                 may_rejoin: false,
                 rejoin_ms: None,
