@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::{Desired, Fence, Kind, PlacementStrategy};
+use ringbeat_core::policy::desired::{Desired, Fence, Kind, Meta, PlacementStrategy};
 use ringbeat_core::policy::plan::Task;
 
 use super::single_active::{NOTICE_NS, is_availability_first};
@@ -75,13 +75,16 @@ pub(crate) fn reset(world: &World, slot: u8) -> Option<Broken> {
     .then(|| ("needless_reset", format!("the watchdog of {slot} resets it")))
 }
 
-/// Whether a constraint can take the promoted role from an instance. A resource that only follows the primary cannot.
+/// Whether a constraint can take the promoted role from an instance. A resource that follows the primary can only if it
+/// is not managed, because the primary then has to come to it.
 fn may_lose_role(desired: &Desired, name: &str, related: &BTreeSet<&str>) -> bool {
     let clone: Option<&String> =
         desired.clones.iter().find(|clone| clone.of == name).map(|clone| &clone.name);
     let is_related = |resource: &String| related.contains(resource.as_str()) || Some(resource) == clone;
+    let is_held = |meta: &Meta| meta.is_managed == Some(false) || meta.maintenance == Some(true);
     desired.locations.iter().any(|location| is_related(&location.resource))
         || desired.colocations.iter().any(|colocation| colocation.resource.as_ref() == clone)
+        || desired.resources.iter().any(|it| it.name != name && is_related(&it.name) && is_held(&it.meta))
 }
 
 pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
