@@ -34,6 +34,11 @@ impl<'a> Member<'a> {
         self.source.coordinator()
     }
 
+    /// This node's turn to fence; none if partitions take no turns.
+    pub fn fence_turn(self) -> Option<u32> {
+        self.source.fence_turn()
+    }
+
     /// Whether this daemon has had no committed configuration yet.
     pub fn is_unconfirmed(self) -> bool {
         self.context.is_unconfirmed()

@@ -77,7 +77,7 @@ pub use grace::BOOT_WAIT_MS;
 pub(crate) use grace::REJOIN_MS;
 pub use plan::{Failback, Placement, Plan, Step, Task};
 pub use preference::FENCE_TURN_MS;
-pub(crate) use preference::longest_turn_wait_ms;
+pub(crate) use preference::{longest_turn_wait_ms, unplanned_turn_wait_ms};
 pub use score::Score;
 pub use status::Status;
 use steps::Drawing;

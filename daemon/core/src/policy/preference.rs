@@ -37,6 +37,25 @@ fn wait_ms(desired: &Desired, turn: u32) -> u64 {
     if configured_ms == 0 { FENCE_TURN_MS } else { configured_ms }.saturating_mul(turn.into())
 }
 
+/// The wait for a turn where no plan decides on the fencing, in ms. `nodes` has each name, and whether that node is a member.
+pub(crate) fn unplanned_turn_wait_ms<'a>(
+    desired: &Desired,
+    turn: u32,
+    nodes: impl Iterator<Item = (&'a str, bool)>,
+) -> u64 {
+    if has_race(desired, nodes) { wait_ms(desired, turn) } else { 0 }
+}
+
+/// Whether the members can be fenced, and the devices' delays give no side a head start.
+fn has_race<'a>(desired: &Desired, nodes: impl Iterator<Item = (&'a str, bool)>) -> bool {
+    let nodes: Vec<(Option<u64>, bool)> =
+        nodes.map(|(name, is_member)| (desired.fence_delay_ms(name), is_member)).collect();
+    let members = || nodes.iter().filter(|(_, is_member)| *is_member);
+    let is_exposed = members().next().is_none() || members().any(|(delay_ms, _)| delay_ms.is_some());
+    let delays = || nodes.iter().filter_map(|(delay_ms, _)| *delay_ms);
+    is_exposed && delays().min() == delays().max()
+}
+
 impl Board<'_> {
     pub(super) fn is_preferred(&self, host: HostId) -> bool {
         let here = (0..self.hosts.len()).filter(|host| self.is_here(*host)).count();
@@ -48,13 +67,8 @@ impl Board<'_> {
     /// How long the members leave the lost nodes to fence them first, in ms.
     pub(super) fn turn_wait_ms(&self) -> u64 {
         let Some(turn) = first_turn(self.status) else { return 0 };
-        let delays: Vec<Option<u64>> =
-            self.hosts.iter().map(|host| self.desired.fence_delay_ms(host.name)).collect();
-        // A node without a device cannot be fenced, and has no race to lose.
-        let members: Vec<HostId> = (0..delays.len()).filter(|host| self.is_here(*host)).collect();
-        let is_exposed = members.is_empty() || members.iter().any(|host| delays[*host].is_some());
-        let has_head_start = delays.iter().flatten().min() != delays.iter().flatten().max();
-        if !is_exposed || has_head_start || self.top_worth().is_some() {
+        let hosts = (0..self.hosts.len()).map(|host| (self.hosts[host].name, self.is_here(host)));
+        if !has_race(self.desired, hosts) || self.top_worth().is_some() {
             return 0;
         }
         // During a move the other side may find the priorities different, and go by them.

@@ -49,18 +49,26 @@ impl FenceOrder {
         self.agreed = (book.is_whole() && is_shared).then_some(order);
     }
 
-    /// Gives each node of the planner's status its turn.
-    pub(super) fn add_turns(&self, context: &NodeContext, status: &mut Status) {
+    /// A node's turn; none if partitions take no turns.
+    pub(super) fn turn(&self, context: &NodeContext, slot: u8) -> Option<u32> {
         if !context.has_mutual_fencing() || context.mutation == Mutation::FenceTurnSkipped {
-            return;
+            return None;
         }
         // A majority never waits, so turn 0 is taken, unless no partition can be one.
         let votes: Vec<u32> = context.config.peers.values().map(|peer| peer.votes).collect();
         let first = u32::from(!matches!(votes[..], [one, other] if one == other));
-        let late = first + context.resource_nodes().count() as u32;
-        for (late_turn, (slot, name)) in (late..).zip(context.resource_nodes()) {
-            let mut agreed = (first..).zip(self.agreed.iter().flatten());
-            let turn = agreed.find(|(_, other)| **other == slot).map_or(late_turn, |(turn, _)| turn);
+        let slots = || context.resource_nodes().map(|(slot, _)| slot);
+        let position = match self.agreed.iter().flatten().position(|other| *other == slot) {
+            Some(agreed) => agreed,
+            None => slots().count() + slots().position(|other| other == slot)?,
+        };
+        Some(first + position as u32)
+    }
+
+    /// Gives each node of the planner's status its turn.
+    pub(super) fn add_turns(&self, context: &NodeContext, status: &mut Status) {
+        for (slot, name) in context.resource_nodes() {
+            let Some(turn) = self.turn(context, slot) else { return };
             if let Some(node) = status.nodes.iter_mut().find(|node| node.name == name) {
                 node.fence_turn = Some(turn);
             }

@@ -28,6 +28,11 @@ impl ClusterStatus {
 }
 
 impl<'a> StatusSource<'a> {
+    /// This node's turn to fence; none if partitions take no turns.
+    pub(crate) fn fence_turn(self) -> Option<u32> {
+        self.status.fence_order.turn(self.context, self.context.config.own)
+    }
+
     /// What the policy plans for: the book, and what was given up on nodes that have gone since.
     pub(crate) fn status(self, catalogue: &Catalogue, now_ns: u64) -> Option<Status> {
         let Self { context, book, .. } = self;

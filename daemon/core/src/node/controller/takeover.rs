@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Controller;
 use crate::failover::Version;
 use crate::node::admin::migration::{EngineState, MigrationOverride, TakeoverFacts};
+use crate::policy::unplanned_turn_wait_ms;
 use crate::slots::bits;
 use crate::state::Standing;
 
@@ -30,7 +31,11 @@ impl Controller {
         let is_quorate: bool = !self.is_apart && self.machine.member().is_quorate();
         let is_alone: bool =
             self.nodes.slots().count_ones() == 2 && self.view.members == 1 << self.config.own;
+        let nodes = members.keys().map(|name| (*name, true)).chain(absent.iter().map(|name| (*name, false)));
+        let turn = self.machine.member().fence_turn().filter(|_| is_alone);
+        let turn_wait_ms = turn.map_or(0, |turn| unplanned_turn_wait_ms(configured, turn, nodes));
         Some(TakeoverFacts {
+            turn_wait_ms,
             configured,
             is_committed: self.ledger.version().is_some(),
             own: self.nodes.names.get(&self.config.own)?,

@@ -74,6 +74,8 @@ pub struct TakeoverFacts<'a> {
     pub can_commit: bool,
     /// This node is one of a pair, is quorate alone, and cannot commit.
     pub is_lone: bool,
+    /// How long a lone node leaves its peer to fence first, in ms.
+    pub turn_wait_ms: u64,
     /// The user accepts that both nodes of the pair serve during a partition.
     pub is_availability_first: bool,
     /// This daemon is shutting down.
@@ -262,7 +264,8 @@ impl TakeoverWatch {
     fn go_on_alone(&self, facts: &TakeoverFacts<'_>, lone_ns: u64) -> Option<WatchAction> {
         let cluster = &facts.configured.cluster;
         if cluster.stonith_enabled {
-            let is_due: bool = lone_ns >= ABSENCE_NS.max(cluster.grace_period_ms.saturating_mul(MS));
+            let grace_ns = ABSENCE_NS.max(cluster.grace_period_ms.saturating_mul(MS));
+            let is_due = lone_ns >= grace_ns.saturating_add(facts.turn_wait_ms.saturating_mul(MS));
             return is_due.then_some(WatchAction::Override(MigrationOverride::Fencing));
         }
         if lone_ns < ABSENCE_NS || facts.engine.stage == Some(TakeoverStage::Resumed) {
@@ -309,6 +312,7 @@ mod tests {
                 is_quorate: true,
                 can_commit: true,
                 is_lone: false,
+                turn_wait_ms: 0,
                 is_availability_first: false,
                 is_leaving: false,
             };
