@@ -53,7 +53,10 @@ impl Known<'_> {
         let holders = holders.fold(0, |set, row| set | 1 << row.slot);
         let survivors = self.present().filter(|row| row.is_survivor());
         let survivors = survivors.fold(0, |set, row| set | 1 << row.slot);
-        let idle = self.present().filter(|row| row.steps_back()).fold(0, |set, row| set | 1 << row.slot);
+        // All nodes must make the same choice, or none is installed.
+        let is_heeded = self.present().all(|row| row.heeds_steps_back);
+        let idle = self.present().filter(|row| is_heeded && row.steps_back());
+        let idle = idle.fold(0, |set, row| set | 1 << row.slot);
         let mut present = self.rows.iter().flatten().fold(0u64, |set, row| set | 1 << row.slot);
         while present & wanted != 0 {
             let rank = |group: u64| self.rank(group, survivors, (holders, idle), latest.members);
@@ -309,6 +312,18 @@ mod tests {
         assert_eq!(group(&rows, 1), 0b0011, "by ids");
         let highest = Rule { auto_tie_breaker: Some(TieBreaker::Highest), ..Rule::default() };
         assert_eq!([0, 1, 3].map(|own| group_by(&highest, &rows, own)), [0b0001, 0b1010, 0b1010]);
+    }
+
+    #[test]
+    fn a_node_steps_back_only_if_all_nodes_heed_that() {
+        for (is_witness_new, wanted) in [(true, 0b110), (false, 0b011)] {
+            let mut rows = rows(&[0b011, 0b111, 0b110]);
+            for row in rows.iter_mut().flatten() {
+                row.heeds_steps_back = row.slot != 2 || is_witness_new;
+                row.able = if row.slot == 0 { Row::STEPS_BACK } else { 0 };
+            }
+            assert_eq!(group(&rows, 1), wanted);
+        }
     }
 
     #[test]

@@ -202,7 +202,8 @@ mod tests {
             able: seed ^ 8,
             electorate: seed ^ 9,
             quorum: seed ^ 10,
-            incoming: (seed ^ 11) & !TieStanding::MASK,
+            incoming: (seed ^ 11) >> 31,
+            heeds_steps_back: seed & 1 == 1,
             tie: TieStanding::from_word(seed),
         }
     }

@@ -190,6 +190,7 @@ impl Membership {
         let own = Row {
             electorate: change.as_ref().map_or(confirmation.word(), Change::word),
             incoming: change.as_ref().map_or(0, Change::incoming),
+            heeds_steps_back: true,
             slot: config.own,
             incarnation: config.incarnation,
             // A daemon that goes on in the same life does not know the numbers of the one before; its clock is later.

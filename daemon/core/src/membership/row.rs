@@ -12,6 +12,8 @@ pub const ROW_WORDS: usize = 13;
 const SURVIVOR: u64 = 1 << 34;
 /// Above it stands the survivor's rank, or in any other row the [`RecoveryMark`].
 const RANK_SHIFT: u32 = 35;
+/// The bit of the last word that stands for [`Row::heeds_steps_back`].
+const HEEDS_STEPS_BACK: u64 = 1 << 60;
 
 /// What one life of a node says of itself. The highest number counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub struct Row {
     pub incoming: u64,
     /// Its part in the tie-breaking vote of two nodes.
     pub tie: TieStanding,
+    /// Its choice of members takes [`Row::STEPS_BACK`] into account. That of 0.5.0 does not.
+    pub heeds_steps_back: bool,
 }
 
 impl Row {
@@ -163,7 +167,7 @@ impl Row {
             self.able,
             self.electorate,
             self.quorum,
-            self.incoming | self.tie.to_word(),
+            self.incoming | self.tie.to_word() | if self.heeds_steps_back { HEEDS_STEPS_BACK } else { 0 },
         ]
     }
 
@@ -186,7 +190,8 @@ impl Row {
             able: words[9],
             electorate: words[10],
             quorum: words[11],
-            incoming: words[12] & !TieStanding::MASK,
+            incoming: words[12] & !(TieStanding::MASK | HEEDS_STEPS_BACK),
+            heeds_steps_back: words[12] & HEEDS_STEPS_BACK != 0,
             tie: TieStanding::from_word(words[12]),
         })
     }
