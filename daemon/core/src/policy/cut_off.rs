@@ -165,6 +165,17 @@ mod tests {
     }
 
     #[test]
+    fn the_address_of_an_agent_moves_too() {
+        for (parameters, wanted) in [("", "b"), (", nic = 'eth0:web'", "b"), (", nic = 'eth1'", "a")] {
+            let desired = format!(
+                "[[resource]]\nname = 'ip'\nkind = 'ocf'\nagent = 'heartbeat:IPaddr2'
+                 parameters = {{ ip = '192.0.2.9'{parameters} }}"
+            );
+            assert_eq!(placed(&desired, [("lasting", 0), ("", 0), ("", 0)], ""), wanted, "{parameters}");
+        }
+    }
+
+    #[test]
     fn the_fault_of_another_network_moves_nothing() {
         for parameters in ["198.51.100.9/24'", "192.0.2.9/24', interface = 'eth1'"] {
             let desired = ADDRESS.replace("192.0.2.9/24'", parameters);

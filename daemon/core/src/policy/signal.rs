@@ -103,7 +103,7 @@ impl FaultyPort {
 
     /// Whether a resource is a floating IP on this interface.
     pub fn carries(&self, resource: &Resource) -> bool {
-        resource.address().is_some_and(|address| match resource.interface() {
+        resource.floating_ip().is_some_and(|(address, interface)| match interface {
             _ if self.fault == PortFault::Unchecked => true,
             "" => self.subnets.iter().any(|subnet| subnet.contains(&address)),
             named => named == self.interface,

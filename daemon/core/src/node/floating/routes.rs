@@ -76,11 +76,11 @@ impl AddressOptions {
         for resource in
             desired.resources.iter().filter(|_| !desired.is_trial()).map(|resource| desired.whole(resource))
         {
+            if let Some((address, interface)) = resource.floating_ip().filter(|_| desired.migration.is_none()) {
+                options.watched.push((scope::scoped(address, interface), interface.to_owned()));
+            }
             let Some(plain) = resource.address() else { continue };
             let address = scope::scoped(plain, resource.interface());
-            if desired.migration.is_none() {
-                options.watched.push((address, resource.interface().to_owned()));
-            }
             if let Some(label) = resource.parameters.get("label").and_then(|label| label.text()) {
                 options.labels.insert(address, label.to_owned());
             }

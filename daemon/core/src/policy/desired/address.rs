@@ -9,7 +9,7 @@ pub use ringbeat_common::limits::VIRTUAL_MACS_MAX;
 
 use super::check::Check;
 use super::track::{INTERFACE_BYTES_MAX, is_interface_name};
-use super::{CLAIMS_MAX, ROUTES_MAX, Resource, Route, RoutingRule, Value};
+use super::{CLAIMS_MAX, Kind, ROUTES_MAX, Resource, Route, RoutingRule, Value};
 
 /// Whether an address is in fe80::/64, and so means another host on each link.
 pub const fn is_link_local(address: IpAddr) -> bool {
@@ -20,6 +20,19 @@ impl Resource {
     /// The interface of an address; empty if it names none.
     pub fn interface(&self) -> &str {
         self.parameters.get("interface").and_then(Value::text).unwrap_or_default()
+    }
+
+    /// The floating IP that it holds, also by an agent such as `IPaddr2`, and the interface that it names, if any.
+    pub fn floating_ip(&self) -> Option<(IpAddr, &str)> {
+        let text = |name: &str| self.parameters.get(name).and_then(Value::text);
+        let parameter = match self.agent.as_deref().filter(|_| self.kind == Some(Kind::Ocf)) {
+            Some("heartbeat:IPaddr" | "heartbeat:IPaddr2") => "ip",
+            Some("heartbeat:IPv6addr") => "ipv6addr",
+            _ => return Some((self.address()?, self.interface())),
+        };
+        // `nic` may carry a label, as in `eth0:web`.
+        let interface = text("nic").and_then(|nic| nic.split(':').next()).unwrap_or_default();
+        Some((text(parameter)?.split('/').next()?.parse().ok()?, interface))
     }
 
     /// The virtual MAC address, if it is a valid unicast one.
