@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::board::{Board, Cause, HostId, Shape, UnitId};
+use super::board::{Board, Cause, HostId, Shape, Unit, UnitId};
 use super::desired::Role;
 use super::score::Score;
 use super::signal::PortFault;
@@ -39,13 +39,13 @@ impl Board<'_> {
             let singles = self.singles(unit);
             let singles = || singles.iter().map(|single| &self.units[*single]);
             let was_promoted = singles().any(|it| it.role == Role::Promoted);
-            let is_due = |active: &[HostId]| unit == top || !active.is_empty();
+            let is_disabled = |it: &Unit| it.ledger.iter().any(|entry| entry.cause == Cause::TargetRole);
+            let is_address = |it: &Unit| it.resource.is_some_and(|it| self.resources[it].floating_ip().is_some());
+            let is_due = |it: &Unit| !it.active.is_empty() || unit == top && is_address(it);
             match self.units[unit].shape {
                 Shape::Clone(_) => was_promoted && singles().all(|it| it.next != Some(Role::Promoted)),
-                _ => singles().any(|it| {
-                    let is_disabled = it.ledger.iter().any(|entry| entry.cause == Cause::TargetRole);
-                    is_due(&it.active) && it.host.is_none() && !is_disabled
-                }),
+                // The members of a group behind a disabled one stop anyway.
+                _ => singles().take_while(|it| !is_disabled(it)).any(|it| is_due(it) && it.host.is_none()),
             }
         };
         self.mutation != Mutation::CutOffStrands && self.colocated_with(top).into_iter().any(is_lost)
@@ -61,7 +61,12 @@ impl Board<'_> {
         }
         let fault = |host: HostId| faults[host].map(|(fault, _)| fault);
         let is_holder = |host: HostId| self.units[top].active.contains(&host);
-        let scores = |host: HostId| singles.iter().map(move |single| self.units[*single].scores[host]);
+        // A member of a group that can run nowhere speaks against no host.
+        let can_run = |single: &&UnitId| {
+            (0..self.hosts.len()).any(|host| self.welcomes(host, self.units[**single].scores[host]))
+        };
+        let runnable: Vec<UnitId> = singles.iter().take_while(can_run).copied().collect();
+        let scores = |host: HostId| runnable.iter().map(move |single| self.units[*single].scores[host]);
         let choices: Vec<HostId> = (0..self.hosts.len())
             .filter(|host| scores(*host).all(|score| self.welcomes(*host, score)))
             .collect();
@@ -195,6 +200,20 @@ mod tests {
                 wanted,
                 "{fault}"
             );
+        }
+    }
+
+    #[test]
+    fn a_member_of_its_group_that_runs_nowhere_does_not_keep_an_address() {
+        let group = "group = [{ name = 'all', members = ['ip', 'db', 'web'] }]\n";
+        let web = DATABASE.replace("'db'", "'web'");
+        let ban = |node: &str| format!("{{ name = '{node}', resource = 'web', node = '{node}', score = '-INFINITY' }}");
+        let banned = format!("location = [{}]\n", ["a", "b", "c"].map(ban).join(", "));
+        for (desired, instances) in [
+            (format!("{group}{ADDRESS}{web}{DATABASE}meta.target_role = 'stopped'"), ""),
+            (format!("{group}{banned}{ADDRESS}{web}{DATABASE}"), "{ resource = 'db', node = 'a', role = 'started' }"),
+        ] {
+            assert_eq!(placed(&desired, [("lasting", 0), ("", 0), ("", 0)], instances), "b", "{desired}");
         }
     }
 
