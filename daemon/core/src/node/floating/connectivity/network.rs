@@ -241,8 +241,11 @@ impl ClientNetwork {
         if state == PortState::CutOffHolder && self.verdict == Verdict::Recovering {
             self.verdict = Verdict::Connected;
         }
-        if let Some(proof) = proof.filter(|proof| self.targets.is_on_link(proof.responder)) {
-            self.peers_responder = Some(proof.responder);
+        // Hosted servers often have a subnet each. A peer's gateway then speaks against this node only if its own used to answer.
+        if let Some(proof) = proof.filter(|it| self.targets.is_on_link(it.responder) || self.router.has_answered) {
+            if self.targets.is_on_link(proof.responder) {
+                self.peers_responder = Some(proof.responder);
+            }
             self.evidence(proof.loss).take_proof(from, &proof, context.mutation, now_ns);
             if self.any.awaits_confirmation() {
                 self.round_ns = self.round_ns.min(now_ns + URGENT_NS);
