@@ -212,7 +212,7 @@ impl Connectivity {
             let Some(network) = self.interfaces.get(address).and_then(|it| self.networks.get(it)) else {
                 continue;
             };
-            if network.fault(0, now_ns).is_none() && !network.is_unchecked() {
+            if network.fault(0, now_ns).is_none() {
                 continue;
             }
             let (connected, better) = network.proven_peers();

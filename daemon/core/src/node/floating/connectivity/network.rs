@@ -157,7 +157,9 @@ impl ClientNetwork {
             Verdict::CutOff { since_ns, .. } if now_ns >= since_ns + grace_ns => Some(PortFault::Lasting),
             Verdict::CutOff { .. } => Some(PortFault::CutOff),
             Verdict::Recovering => Some(PortFault::Doubtful),
-            _ => (is_doubtful(&self.any) || is_doubtful(&self.router)).then_some(PortFault::Doubtful),
+            _ if is_doubtful(&self.any) || is_doubtful(&self.router) => Some(PortFault::Doubtful),
+            Verdict::Unchecked => Some(PortFault::Unchecked),
+            Verdict::Connected => None,
         }
     }
 
