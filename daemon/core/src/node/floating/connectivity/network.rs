@@ -15,7 +15,7 @@ use crate::mutation::Mutation;
 use crate::policy::signal::PortFault;
 
 /// The pause between two rounds while probes are answered. Such a round probes one host.
-const STEADY_NS: u64 = 200 * MS;
+const STEADY_NS: u64 = 250 * MS;
 /// The pause while a verdict is due, and the misses that it takes. With 15 % loss in each direction and two hosts to probe, that many
 /// misses in a row happen once in a year.
 const URGENT_NS: u64 = 50 * MS;
@@ -381,6 +381,8 @@ impl ClientNetwork {
                 (false, false) => STEADY_NS,
             };
         if self.any.misses > 0 {
+            // Each urgent question costs every peer a set of probes, and a switch may limit their rate.
+            let is_urgent = is_urgent && self.any.better_peers() == 0;
             Some(Question { round: self.round, loss: Loss::All, is_urgent })
         } else {
             let question = Question { round: self.round, loss: Loss::Routers, is_urgent: false };
