@@ -203,7 +203,7 @@ fn stays_off(ctx: &mut Ctx) -> Result<()> {
     wait("n3 has power again", || Ok(disk.fence.has_power("n3")))?;
     let before = disk.sheet.lines()?.len();
     n3.start(&StartOptions::default())?;
-    prints(&n1, "mon -1", &["n3 stays off: disk failed there again", "`ringbeat node maintenance n3`"])?;
+    prints(&n1, "mon -1", &["n3 stays off: disk failed there soon after", "`ringbeat node maintenance n3`"])?;
     quiet();
     ensure!(!disk.fence.has_power("n3"), Broken("n3 was powered on again".to_owned()));
 

@@ -330,7 +330,7 @@ impl Board<'_> {
             Cause::AddressLimit => format!("at most {NODE_ADDRESSES_MAX} floating IPs on a node"),
             Cause::CopiesFull => "clone instance limit reached".to_string(),
             Cause::TargetRole => "target_role is stopped".to_string(),
-            Cause::Relapse => "it has failed there again after a fencing".to_string(),
+            Cause::Relapse => "it has failed there after a fencing".to_string(),
             Cause::ShutGate => {
                 "its gate is shut while an unmanaged or blocked resource runs twice".to_string()
             }

@@ -125,7 +125,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             let Some(reason) = &board.hosts[host].fence else { continue };
             let repeated = board.repeated_failure(host);
             let reason = repeated
-                .map_or_else(|| reason.clone(), |name| format!("{name} failed there again after a fencing"));
+                .map_or_else(|| reason.clone(), |name| format!("{name} failed there soon after the last fencing"));
             let step = self.step(None, host, Task::Fence, reason);
             if repeated.is_some() {
                 self.graph.set_stays_off(step);
