@@ -219,6 +219,8 @@ pub enum Mutation {
     FenceOrderAssumed,
     /// A node that was never seen is fenced although no action waits for that.
     UnseenAlwaysFenced,
+    /// With `no_quorum_policy = "ignore"`, a majority does not fence a lost node that runs nothing.
+    IdleMinoritySpared,
     /// A node is rebooted however often the same resource has it fenced.
     FencedAgain,
     /// A resource that fails again on a fenced node is restarted where it is healthy.

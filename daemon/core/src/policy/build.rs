@@ -349,12 +349,13 @@ impl<'a> Board<'a> {
             unit.resource.is_some() && unit.fence == Fence::Required && unit.managed && !unit.orphan
         });
         let Some(required) = required.map(|unit| unit.name.clone()).filter(|_| can_fence) else { return };
+        let may_fence_back = self.may_lost_nodes_fence();
         for host in self.hosts.iter_mut().filter(|host| !host.excused) {
             let lost = host.state == NodeState::Unclean;
             if lost && !host.probed || host.state == NodeState::Unseen && cluster.startup_fencing {
                 let reason = format!("it is not known whether it runs {required}");
                 host.fence.get_or_insert(reason);
-            } else if lost && !self.status.majority {
+            } else if lost && may_fence_back {
                 let reason = format!("it is lost, and may also be quorate and start {required}");
                 host.fence.get_or_insert(reason);
             }

@@ -9,9 +9,10 @@
 //! DEVIATION from Pacemaker, which has no turns, and lets two nodes power each other off unless a delay is configured.
 
 use super::board::{Board, HostId, Shape};
-use super::desired::{Desired, Role};
+use super::desired::{Desired, NoQuorumPolicy, Role};
 use super::score::Score;
 use super::status::{NodeState, Status};
+use crate::mutation::Mutation;
 
 /// The time that a partition has to fence the others, in ms, unless `priority_fencing_delay_ms` is set. IPMI needs a few seconds.
 pub const FENCE_TURN_MS: u64 = 10_000;
@@ -57,6 +58,13 @@ fn has_race<'a>(desired: &Desired, nodes: impl Iterator<Item = (&'a str, bool)>)
 }
 
 impl Board<'_> {
+    /// Whether the lost nodes may fence the members, and start resources. The peer of a sole survivor is known to be down.
+    pub(super) fn may_lost_nodes_fence(&self) -> bool {
+        let needs_no_quorum = self.desired.cluster.no_quorum_policy == NoQuorumPolicy::Ignore
+            && self.mutation != Mutation::IdleMinoritySpared;
+        !self.status.majority || needs_no_quorum && self.hosts.len() > 2
+    }
+
     pub(super) fn is_preferred(&self, host: HostId) -> bool {
         let here = (0..self.hosts.len()).filter(|host| self.is_here(*host)).count();
         !self.is_here(host)

@@ -10,8 +10,7 @@ use crate::mutation::Mutation;
 impl Board<'_> {
     /// Takes back each fencing of an unseen host for which none of these steps waits. Returns whether there was any.
     pub(super) fn spare_unseen(&mut self, steps: &[Step]) -> bool {
-        // Without a majority, an unseen node may have quorum too, and start anything.
-        if !self.status.majority || self.mutation == Mutation::UnseenAlwaysFenced {
+        if self.may_lost_nodes_fence() || self.mutation == Mutation::UnseenAlwaysFenced {
             return false;
         }
         // The coordinator lets no possible target of a live migration shut down before the possible sources are fenced.

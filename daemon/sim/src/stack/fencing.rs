@@ -76,6 +76,20 @@ fn split(number: u64) -> Seed {
     seed
 }
 
+/// An idle one of three nodes that ignore quorum is cut off.
+fn idle_minority(number: u64) -> Seed {
+    let (home, end_ms) = ((number % 3) as u8, FAULT_MS + 7000);
+    let mut seed = cluster(number, 3, home, &[("ip", ADDRESS), ("r0", FENCED)])
+        .with([(FAULT_MS, LASTING_MS, Fault::Parted(1 << ((home + 1) % 3)))])
+        .edit(0, |desired| {
+            (desired.cluster.grace_period_ms, desired.cluster.priority_fencing_delay_ms) = (600, 1000);
+            desired.cluster.no_quorum_policy = NoQuorumPolicy::Ignore;
+        });
+    (seed.story.keeps_power_off, seed.story.holders) = (true, vec![(end_ms * MS, home)]);
+    seed.plan.trouble_ns = end_ms * MS;
+    seed
+}
+
 /// The holder crashes, and from then on its agent can neither probe nor stop the resource.
 fn corruption(number: u64) -> Seed {
     let dice = &mut SplitMix::new(number ^ 0x636f_7272);
@@ -133,7 +147,13 @@ fn a_late_node_is_fenced_only_for_a_start() {
     holds(100, late_boot);
 }
 
+#[test]
+fn an_idle_minority_does_not_fence_the_holder() {
+    holds(30, idle_minority);
+}
+
 caught! {
+    idle_minority_spared: expected_holder by IdleMinoritySpared in idle_minority;
     fence_turn_skipped: one_survivor by FenceTurnSkipped in split;
     fence_order_assumed: one_survivor by FenceOrderAssumed in split;
     serving_unranked: expected_holder by ServingUnranked in split;

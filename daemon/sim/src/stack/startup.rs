@@ -25,8 +25,11 @@ fn crash_beside_a_failed_store(number: u64) -> Seed {
 fn start_behind_a_cut(number: u64) -> Seed {
     let seed = Seed::quiet(number, 3, FENCED)
         .with([(1000, 200, Fault::Kill(2)), (1050, 9000, Fault::Parted(0b100))]);
-    let mut seed =
-        seed.edit(0, |desired| desired.cluster.no_quorum_policy = NoQuorumPolicy::Ignore).with_short_turns();
+    let mut seed = seed.edit(0, |desired| {
+        desired.cluster.no_quorum_policy = NoQuorumPolicy::Ignore;
+        // Or the majority would power the node off before its daemon starts.
+        desired.fence_devices[0].nodes = vec!["n0".to_owned(), "n1".to_owned()];
+    });
     seed.story.steady = Some((1000 * MS, Steady::Resources));
     seed
 }
