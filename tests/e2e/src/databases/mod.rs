@@ -42,6 +42,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "databases/pgsql", needs: PACKAGES, timeout: LONG, run: postgres::pgsql },
     Test { name: "databases/paf", needs: PACKAGES, timeout: LONG, run: postgres::paf },
     Test { name: "databases/redis", needs: PACKAGES, timeout: LONG, run: redis::fails_over },
+    Test { name: "databases/redis_pair", needs: PACKAGES, timeout: LONG, run: redis::pair },
     Test { name: "databases/mariadb", needs: PACKAGES, timeout: LONG, run: mariadb::fails_over },
     Test { name: "databases/redis_double_faults", needs: SERIES, timeout: LONG, run: redis::double_faults },
     Test { name: "databases/leased_redis", needs: SWEEP, timeout: LONG, run: redis::with_lease },
@@ -136,7 +137,7 @@ impl Cluster {
         }
         fs::write(lab.dir().join("hosts"), hosts)?;
         let cluster = Self { fence: Fence::new(&lab)?, lab, page, installation, began: Instant::now() };
-        NODES.iter().try_for_each(|node| cluster.mount(node))?;
+        cluster.lab.nodes().try_for_each(|node| cluster.mount(node.name()))?;
         Ok(cluster)
     }
 

@@ -2,15 +2,16 @@
 
 use anyhow::{Result, ensure};
 use ringbeat_core::policy::desired::Role;
+use ringbeat_lab::LabSpec;
 
 use super::{
-    Installation,
-    elections::{Database, Protection, Recipe},
+    Cluster, Installation, Page,
+    elections::{Database, Protection, Recipe, with_meta},
     writer::{Dialect, numbers},
 };
 use crate::{
     Broken, Ctx,
-    support::{expect::wait_for, resources::SERVER},
+    support::{expect::{client, wait_for}, resources::SERVER, systemd},
 };
 
 const REDIS: Recipe = Recipe {
@@ -128,4 +129,36 @@ pub(super) fn with_lease(ctx: &mut Ctx) -> Result<()> {
 pub(super) fn changes_agent(ctx: &mut Ctx) -> Result<()> {
     let events = [Database::crash_with_stale_replica, Database::switch_over, Database::change_agent];
     Database::with_resource(ctx, &REDIS, "true", PACKAGED_AGENT)?.run(&events)
+}
+
+/// One of two nodes cannot tell its peer that the replica is out of date, so its primary refuses writes until the peer is off.
+pub(super) fn pair(ctx: &mut Ctx) -> Result<()> {
+    let spec = LabSpec { nodes: 2, ..systemd::servers(ctx)? };
+    let cluster = Cluster::without_daemons(spec, &REDIS.installation, Page::read(REDIS.page)?)?;
+    cluster.start_daemons(&["n1", "n2"])?;
+    cluster.follow("Prepare the servers", ["n1", "n2", "n2"])?;
+    let text = cluster.page.blocks("Configure the cluster", "toml")?;
+    cluster.apply(&with_meta(&text, &cluster.page.blocks("Without a fence device", "text")?)?)?;
+    let [primary, replica, _] = cluster.roles(2)?;
+    let answers = |command: &str, wanted: &str| {
+        let script = format!("REDISCLI_AUTH=secret redis-cli {command}");
+        wait_for(SERVER, &format!("{command} gives {wanted}"), || {
+            Ok(cluster.shell(primary, true, &script)?.contains(wanted))
+        })
+    };
+    answers("info replication", "state=online")?;
+    wait_for(SERVER, "the primary has the vote", || {
+        Ok(client(&cluster.lab.node(primary)?)?.quorum()?.tie_breaker.as_deref() == Some(primary))
+    })?;
+
+    cluster.lab.crash(replica)?;
+    // Redis itself would miss the replica only after a minute.
+    cluster.shell(primary, true, "REDISCLI_AUTH=secret redis-cli client kill type replica")?;
+    answers("set alone yes", "NOREPLICAS")?;
+    answers("get alone", "yes")?;
+    cluster.shell(primary, true, &format!("ringbeat fence {replica} --confirm --reason test --yes"))?;
+    answers("set alone still", "OK")?;
+    answers("config get min-replicas-to-write", "\n0")?;
+    drop(cluster.fence);
+    cluster.lab.down()
 }
