@@ -221,6 +221,8 @@ pub enum Mutation {
     UnseenAlwaysFenced,
     /// With `no_quorum_policy = "ignore"`, a majority does not fence a lost node that runs nothing.
     IdleMinoritySpared,
+    /// A node that has lost its clients together with its peer keeps the first turn to fence.
+    DeafFencesFirst,
     /// A node is rebooted however often the same resource has it fenced.
     FencedAgain,
     /// A resource that fails again on a fenced node is restarted where it is healthy.

@@ -78,6 +78,8 @@ pub enum Input {
     Survivor(bool),
     /// Likewise: whether that lease rests only on the tie-breaking vote of two nodes, so that the peer may be running.
     TieBreak(bool),
+    /// Whether this node has lost a client network, and so lets other partitions fence first.
+    ClientsLost(bool),
     /// What this node knows of its right to start resources has changed.
     Authority(Authority),
     /// The present view has won or lost its quorum without a change of members.

@@ -47,6 +47,10 @@ impl Failover {
                 self.context.breaks_tie = breaks_tie;
                 return;
             }
+            Input::ClientsLost(is_lost) => {
+                self.context.has_lost_clients = is_lost;
+                return;
+            }
             Input::Admitted { view } => {
                 self.context.admitted = view;
                 return;

@@ -32,7 +32,8 @@ impl Membership {
     pub(super) fn awaits_restart(&self, members: u64, now_ns: u64) -> bool {
         let (view, own) = (self.installed.view, self.own_row());
         let dropped = view.members & own.heard & !members;
-        if dropped == 0 || matches!(self.mutation, Mutation::RestartingExcluded | Mutation::RestartUnawaited) {
+        if dropped == 0 || matches!(self.mutation, Mutation::RestartingExcluded | Mutation::RestartUnawaited)
+        {
             return false;
         }
         let ballot = self.ballot(&view);

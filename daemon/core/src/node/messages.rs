@@ -125,6 +125,8 @@ pub enum ToController {
     RoutingError { address: IpNet, error: Option<String> },
     /// The interfaces on which clients may not reach this node.
     FaultyPorts(Vec<FaultyPort>),
+    /// Whether this node has lost a client network. The other nodes may have lost it too.
+    ClientsLost(bool),
     /// The answer to [`ToSupervisor::Withdraw`], if its view was still installed.
     Withdrawn(View),
     /// These prepared starts have begun. Each gets a [`ToController::Address`].

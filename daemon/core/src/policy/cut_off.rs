@@ -40,7 +40,8 @@ impl Board<'_> {
             let singles = || singles.iter().map(|single| &self.units[*single]);
             let was_promoted = singles().any(|it| it.role == Role::Promoted);
             let is_disabled = |it: &Unit| it.ledger.iter().any(|entry| entry.cause == Cause::TargetRole);
-            let is_address = |it: &Unit| it.resource.is_some_and(|it| self.resources[it].floating_ip().is_some());
+            let is_address =
+                |it: &Unit| it.resource.is_some_and(|it| self.resources[it].floating_ip().is_some());
             let is_due = |it: &Unit| !it.active.is_empty() || unit == top && is_address(it);
             match self.units[unit].shape {
                 Shape::Clone(_) => was_promoted && singles().all(|it| it.next != Some(Role::Promoted)),
@@ -207,11 +208,16 @@ mod tests {
     fn a_member_of_its_group_that_runs_nowhere_does_not_keep_an_address() {
         let group = "group = [{ name = 'all', members = ['ip', 'db', 'web'] }]\n";
         let web = DATABASE.replace("'db'", "'web'");
-        let ban = |node: &str| format!("{{ name = '{node}', resource = 'web', node = '{node}', score = '-INFINITY' }}");
+        let ban = |node: &str| {
+            format!("{{ name = '{node}', resource = 'web', node = '{node}', score = '-INFINITY' }}")
+        };
         let banned = format!("location = [{}]\n", ["a", "b", "c"].map(ban).join(", "));
         for (desired, instances) in [
             (format!("{group}{ADDRESS}{web}{DATABASE}meta.target_role = 'stopped'"), ""),
-            (format!("{group}{banned}{ADDRESS}{web}{DATABASE}"), "{ resource = 'db', node = 'a', role = 'started' }"),
+            (
+                format!("{group}{banned}{ADDRESS}{web}{DATABASE}"),
+                "{ resource = 'db', node = 'a', role = 'started' }",
+            ),
         ] {
             assert_eq!(placed(&desired, [("lasting", 0), ("", 0), ("", 0)], instances), "b", "{desired}");
         }

@@ -124,8 +124,10 @@ impl<'b, 'a> Drawing<'b, 'a> {
         for host in hosts {
             let Some(reason) = &board.hosts[host].fence else { continue };
             let repeated = board.repeated_failure(host);
-            let reason = repeated
-                .map_or_else(|| reason.clone(), |name| format!("{name} failed there soon after the last fencing"));
+            let reason = repeated.map_or_else(
+                || reason.clone(),
+                |name| format!("{name} failed there soon after the last fencing"),
+            );
             let step = self.step(None, host, Task::Fence, reason);
             if repeated.is_some() {
                 self.graph.set_stays_off(step);

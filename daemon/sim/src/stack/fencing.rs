@@ -7,6 +7,7 @@ use ringbeat_core::policy::desired::{NoQuorumPolicy, Role};
 use crate::splitmix::SplitMix;
 use crate::stack::Seed;
 use crate::stack::scenes::{FENCED, caught, holds};
+use crate::world::clients::ClientLayout;
 use crate::world::plan::{Fault, MS};
 use crate::world::promises::undisturbed::Steady;
 use crate::world::story::Deed;
@@ -90,6 +91,21 @@ fn idle_minority(number: u64) -> Seed {
     seed
 }
 
+/// The only link of a pair is the clients' network, and one of its ports fails. The fence devices are on another network.
+fn failed_port(number: u64) -> Seed {
+    let (home, failed, end_ms) = ((number % 2) as u8, (number / 2 % 2) as u8, 9000);
+    let mut seed = cluster(number, 2, home, &[("ip", ADDRESS), ("r0", FENCED)])
+        .with([(2 * FAULT_MS, LASTING_MS, Fault::Port(failed))])
+        .edit(0, |desired| {
+            (desired.cluster.grace_period_ms, desired.cluster.priority_fencing_delay_ms) = (1200, 1000);
+        });
+    seed.plan.links = 1;
+    seed.plan.clients = Some(ClientLayout { link: Some(0), has_router: true, isolates_nodes: false });
+    (seed.story.keeps_power_off, seed.story.holders) = (true, vec![(end_ms * MS, 1 - failed)]);
+    seed.plan.trouble_ns = end_ms * MS;
+    seed
+}
+
 /// The holder crashes, and from then on its agent can neither probe nor stop the resource.
 fn corruption(number: u64) -> Seed {
     let dice = &mut SplitMix::new(number ^ 0x636f_7272);
@@ -152,7 +168,13 @@ fn an_idle_minority_does_not_fence_the_holder() {
     holds(30, idle_minority);
 }
 
+#[test]
+fn the_node_that_reaches_the_clients_survives() {
+    holds(60, failed_port);
+}
+
 caught! {
+    deaf_fences_first: expected_holder by DeafFencesFirst in failed_port;
     idle_minority_spared: expected_holder by IdleMinoritySpared in idle_minority;
     fence_turn_skipped: one_survivor by FenceTurnSkipped in split;
     fence_order_assumed: one_survivor by FenceOrderAssumed in split;

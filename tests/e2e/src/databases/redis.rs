@@ -11,7 +11,11 @@ use super::{
 };
 use crate::{
     Broken, Ctx,
-    support::{expect::{client, wait_for}, resources::SERVER, systemd},
+    support::{
+        expect::{client, wait_for},
+        resources::SERVER,
+        systemd,
+    },
 };
 
 const REDIS: Recipe = Recipe {

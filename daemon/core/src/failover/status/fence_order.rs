@@ -6,7 +6,7 @@
 //! The order follows from the nodes' `Serving` signals, as of the last view that had all of them. A signal is a safe message. So if one
 //! node has delivered a change while that view stood, each other node delivers it too, at the latest when the view ends. A node that
 //! gets a change only then, or misses a report, cannot tell which order the others have. It takes a late turn of its own, behind all
-//! agreed ones. A new daemon does the same.
+//! agreed ones. A new daemon does the same, and so does a node that has lost its clients together with its peers.
 
 use super::book::Book;
 use crate::failover::context::NodeContext;
@@ -37,6 +37,9 @@ impl FenceOrder {
             return;
         }
         if context.resource_nodes().any(|(slot, _)| !context.view.has(slot)) {
+            if context.has_lost_clients && context.mutation != Mutation::DeafFencesFirst {
+                self.agreed = None;
+            }
             return;
         }
         let mut order: Vec<u8> = context.resource_nodes().map(|(slot, _)| slot).collect();

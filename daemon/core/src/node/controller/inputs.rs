@@ -158,6 +158,7 @@ impl Controller {
             }
             ToController::RoutingError { address, error } => self.publish_routing_error(address, error),
             ToController::FaultyPorts(ports) => self.publish_faulty_ports(ports),
+            ToController::ClientsLost(is_lost) => self.give(Input::ClientsLost(is_lost)),
             ToController::Withdrawn(view) => self.give(Input::Withdrawn { view }),
             ToController::TakenOver(starts) => {
                 for act in starts.iter().map(|start| start.act.clone()) {

@@ -13,7 +13,7 @@ mod network;
 mod targets;
 
 use core::net::IpAddr;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ipnet::IpNet;
 
@@ -63,11 +63,14 @@ pub(super) struct Connectivity {
     /// By interface: its lowest floating IP, and its subnets that have floating IPs.
     wanted: BTreeMap<String, (IpAddr, Vec<IpNet>)>,
     networks: BTreeMap<String, ClientNetwork>,
+    /// The interfaces that were watched until they lost their carrier.
+    unplugged: BTreeSet<String>,
     faults: KnownFaults,
     /// The peers whose machines are heard.
     peers: u64,
-    /// What the controller was last told.
+    /// What the controller was last told: the faults, and whether a client network is silent here.
     reported: Option<Vec<FaultyPort>>,
+    is_deaf: bool,
     idle_since_ns: Option<u64>,
 }
 
@@ -91,6 +94,7 @@ impl Connectivity {
             self.own_networks = Some(own_networks);
         }
         let mut before = std::mem::take(&mut self.networks);
+        self.unplugged.retain(|name| self.wanted.contains_key(name));
         for (name, (floating, subnets)) in self.wanted.iter().take(CLIENT_NETWORKS_MAX) {
             let mut network = match (before.remove(name), host.client_interface(name)) {
                 (Some(mut network), Some(interface)) => {
@@ -100,8 +104,12 @@ impl Connectivity {
                 (None, Some(interface)) => ClientNetwork::new(name.clone(), *floating, interface),
                 // Plugging the cable in again need not have mended the port.
                 (Some(network), None) if network.is_cut_off() => network,
-                (_, None) => continue,
+                (network, None) => {
+                    self.unplugged.extend(network.map(|_| name.clone()));
+                    continue;
+                }
             };
+            self.unplugged.remove(name);
             // The standby of a pair of gateways may route through the floating IP itself.
             let routers = &mut network.targets.interface.routers;
             routers.retain(|router| !self.interfaces.contains_key(&scope::scoped(*router, name)));
@@ -182,6 +190,10 @@ impl Connectivity {
         // The peers record the event before the controller's signal moves anything.
         send(context.outbox, &mut table.outputs);
         self.report(now_ns, &mut table.outputs);
+        let is_deaf = !self.unplugged.is_empty() || self.networks.values().any(|it| it.is_deaf(now_ns));
+        if std::mem::replace(&mut self.is_deaf, is_deaf) != is_deaf {
+            table.outputs.push_back(Output::Controller(ToController::ClientsLost(is_deaf)));
+        }
 
         let is_idle = supervisor.is_idle()
             && self.networks.values().any(ClientNetwork::is_cut_off)

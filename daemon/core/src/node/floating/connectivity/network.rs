@@ -130,6 +130,13 @@ impl ClientNetwork {
         matches!(self.verdict, Verdict::CutOff { .. })
     }
 
+    /// Whether a gateway used to answer, and no host has for as long as a verdict takes without heartbeats.
+    pub(super) const fn is_deaf(&self, now_ns: u64) -> bool {
+        self.router.has_answered
+            && self.any.misses >= self.misses_needed()
+            && self.any.silent_ns(now_ns) >= MISSES as u64 * URGENT_NS
+    }
+
     /// Whether an outage has ended since the last call.
     pub(super) fn take_end_of_outage(&mut self) -> bool {
         let resumed_ns = self.any.resumed_ns.max(self.router.resumed_ns);
@@ -244,7 +251,9 @@ impl ClientNetwork {
             self.verdict = Verdict::Connected;
         }
         // Hosted servers often have a subnet each. A peer's gateway then speaks against this node only if its own used to answer.
-        if let Some(proof) = proof.filter(|it| self.targets.is_on_link(it.responder) || self.router.has_answered) {
+        if let Some(proof) =
+            proof.filter(|it| self.targets.is_on_link(it.responder) || self.router.has_answered)
+        {
             if self.targets.is_on_link(proof.responder) {
                 self.peers_responder = Some(proof.responder);
             }
