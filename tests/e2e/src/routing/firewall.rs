@@ -140,6 +140,12 @@ fn firewall_pair(ctx: &Ctx) -> Result<(Lab, Page)> {
     lab.nodes().take(2).try_for_each(|node| set_up(&page, &node))?;
     let text = NO_FENCING.to_owned() + &page.blocks("Configure the cluster", "toml")?;
     wait("the configuration is accepted", || apply(&lab.node("n1")?, &text).map(|_| true))?;
+    // The gateway goes to the node whose ping check has a result first.
+    let n1 = lab.node("n1")?;
+    wait("both ping checks have a result", || {
+        let line = output(&n1, "ringbeat mon -1 | grep 'ping check' || true")?;
+        Ok(line.contains("passes on 2 nodes") && is_at_rest(&n1)?)
+    })?;
     Ok((lab, page))
 }
 
