@@ -2,7 +2,7 @@
 //!
 //! The peer may be running. If this node's daemon dies later, the peer can become the sole survivor, and goes by what it knew
 //! when they parted. So this node brings up nothing that the peer would have to know of: no resource without a gate, and no
-//! primary. It keeps and recovers those that it has.
+//! primary. It keeps those that it has.
 
 use super::board::{Board, UnitId};
 use super::desired::{Fence, NoQuorumPolicy, Properties};
