@@ -193,6 +193,26 @@ fn a_node_has_its_grace_period_right_after_a_long_absence() {
 }
 
 #[test]
+fn a_score_from_the_start_outlasts_a_new_daemon_and_a_blip() {
+    for is_graceful in [true, false] {
+        let mut seed = cluster(0, 3).edit(0, |desired| desired.cluster.grace_period_ms = 3000);
+        for (slot, at_ms) in (0..3).zip([4000, 6000, 8000]) {
+            if is_graceful {
+                seed.story.deeds.push((at_ms * MS, Deed::Restart(slot)));
+            } else {
+                seed = seed.with([(at_ms, 50, Fault::Kill(slot))]);
+            }
+            seed = seed.with([(at_ms + 1000, 300, Fault::Parted(1 << slot))]);
+        }
+        seed.plan.trouble_ns = 12_000 * MS;
+        for node in &seed.at(11_000, Mutation::None).nodes {
+            let attributes = node.daemon.failover.controller().machine().member().attributes();
+            assert!(attributes.contains_key("master-db"), "{is_graceful}: {attributes:?}");
+        }
+    }
+}
+
+#[test]
 fn a_restarting_node_is_not_fenced() {
     holds(200, interrupted);
     holds(40, left_out);

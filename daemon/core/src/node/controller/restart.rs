@@ -195,9 +195,14 @@ impl Controller {
         }
         // The attributes of agents describe running resources.
         let has_resources = failover.is_some() || self.machine.member().running().next().is_some();
-        for (name, value) in
-            checks.attributes.into_iter().chain(running.attributes.into_iter().filter(|_| has_resources))
-        {
+        let mut attributes: Vec<(String, String)> = checks
+            .attributes
+            .into_iter()
+            .chain(running.attributes.into_iter().filter(|_| has_resources))
+            .collect();
+        // Setting a score ends the signal about its origin, so the signals come last.
+        attributes.sort_by_key(|(name, _)| SignalKind::of(name).is_some());
+        for (name, value) in attributes {
             match NodeSignal::decode(&name, &value) {
                 Some(_)
                     if SignalKind::of(&name).map(SignalKind::lifetime) == Some(SignalLifetime::Daemon) => {}
