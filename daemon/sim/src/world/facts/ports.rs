@@ -33,6 +33,8 @@ pub(crate) struct Port {
     pub(crate) unproven_ns: u64,
     /// A floating IP has left it in an outage, and none has come to it since.
     pub(crate) has_given_way: bool,
+    /// When that outage ended.
+    pub(crate) recovered_ns: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -75,10 +77,13 @@ impl World {
                 port.failed_ns.get_or_insert(now_ns);
             } else if port.failed_ns.take().is_some() {
                 port.mended_ns = now_ns;
+                port.recovered_ns.get_or_insert(now_ns);
             }
         }
 
-        // A node that has shared the outage is better off only once it has been back for a while. It cannot know of a short one.
+        // A node that has shared the outage is better off only once it has been back for a while. It cannot know of a short one,
+        // nor can a daemon that has started since.
+        let started_ns: Vec<u64> = self.nodes.iter().map(|node| node.daemon.started_ns).collect();
         let before = facts.ports.clone();
         for port in &mut facts.ports {
             let Some(failed_ns) = port.failed_ns.filter(|at_ns| now_ns >= at_ns + SAME_OUTAGE_NS) else {
@@ -88,6 +93,7 @@ impl World {
                 servers >> slot & 1 == 1
                     && other.failed_ns.is_none()
                     && (other.mended_ns <= failed_ns.max(port.deaf_ns) + SLACK_NS
+                        || other.mended_ns <= started_ns[slot] + SLACK_NS
                         || now_ns + SLACK_NS >= other.mended_ns + SHARED_OUTAGE_WAIT_NS)
             };
             if before.iter().enumerate().any(is_better) {

@@ -150,7 +150,10 @@ pub(crate) fn moved(world: &mut World) -> Option<Broken> {
                 broken = Some(("needless_move", format!("{address} has moved from {from} to {holder}")));
             }
             let ports = &mut world.facts.ports.ports;
-            ports[usize::from(from)].has_given_way |= ports[usize::from(from)].failed_ns.is_some();
+            let source = &mut ports[usize::from(from)];
+            if source.failed_ns.is_some() {
+                (source.has_given_way, source.recovered_ns) = (true, None);
+            }
             ports[usize::from(holder)].has_given_way = false;
         }
     }
@@ -174,7 +177,8 @@ fn is_move_needed(world: &World, (from, left_ns): (u8, u64), to: u8) -> bool {
     }
     // Where nothing else goes wrong and the heartbeats have a network of their own, every move must be for the clients.
     let was_worse = source.worse_ns.is_some_and(|worse_ns| worse_ns + SLACK_NS >= left_ns);
-    let is_settled = !target.has_given_way || world.now_ns + SLACK_NS >= target.mended_ns + RECOVERY_NS;
+    let has_waited = |recovered_ns: u64| world.now_ns + SLACK_NS >= recovered_ns + RECOVERY_NS;
+    let is_settled = !target.has_given_way || target.recovered_ns.is_some_and(has_waited);
     !is_judged_alone || was_worse || facts.was_any_worse && is_settled
 }
 
