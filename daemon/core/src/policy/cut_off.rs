@@ -40,9 +40,7 @@ impl Board<'_> {
             let singles = || singles.iter().map(|single| &self.units[*single]);
             let was_promoted = singles().any(|it| it.role == Role::Promoted);
             let is_disabled = |it: &Unit| it.ledger.iter().any(|entry| entry.cause == Cause::TargetRole);
-            let is_address =
-                |it: &Unit| it.resource.is_some_and(|it| self.resources[it].floating_ip().is_some());
-            let is_due = |it: &Unit| !it.active.is_empty() || unit == top && is_address(it);
+            let is_due = |it: &Unit| !it.active.is_empty() || unit == top && self.is_floating_ip(it);
             match self.units[unit].shape {
                 Shape::Clone(_) => was_promoted && singles().all(|it| it.next != Some(Role::Promoted)),
                 // The members of a group behind a disabled one stop anyway.
@@ -61,7 +59,9 @@ impl Board<'_> {
             return Vec::new();
         }
         let fault = |host: HostId| faults[host].map(|(fault, _)| fault);
-        let is_holder = |host: HostId| self.units[top].active.contains(&host);
+        let addresses =
+            || singles.iter().map(|single| &self.units[*single]).filter(|it| self.is_floating_ip(it));
+        let is_holder = |host: HostId| addresses().any(|it| it.active.contains(&host));
         // A member of a group that can run nowhere speaks against no host.
         let can_run = |single: &&UnitId| {
             (0..self.hosts.len()).any(|host| self.welcomes(host, self.units[**single].scores[host]))
@@ -91,6 +91,10 @@ impl Board<'_> {
             .filter(|(host, (fault, _))| is_avoided(*host, *fault))
             .map(|(host, (_, port))| (host, port))
             .collect()
+    }
+
+    fn is_floating_ip(&self, single: &Unit) -> bool {
+        single.resource.is_some_and(|resource| self.resources[resource].floating_ip().is_some())
     }
 
     /// The worst fault of a host's ports for the floating IPs among these singles.

@@ -77,6 +77,8 @@ pub(super) struct ClientNetwork {
     /// The host that is probed while all is well, and the one that a peer has last had an answer from.
     responder: Option<IpAddr>,
     peers_responder: Option<IpAddr>,
+    /// When a peer last sent a proof.
+    proven_ns: u64,
     questions: BTreeMap<u8, (Question, u64)>,
     verdict: Verdict,
     backoff: Backoff,
@@ -106,6 +108,7 @@ impl ClientNetwork {
             router: Evidence::default(),
             responder: None,
             peers_responder: None,
+            proven_ns: 0,
             questions: BTreeMap::new(),
             verdict: Verdict::Unchecked,
             backoff: Backoff::default(),
@@ -160,8 +163,10 @@ impl ClientNetwork {
     pub(super) fn fault(&self, grace_ns: u64, now_ns: u64) -> Option<PortFault> {
         let is_doubtful =
             |evidence: &Evidence| evidence.misses >= DOUBTFUL_MISSES && evidence.connected_peers() != 0;
+        // The peers may have fallen silent too since the verdict.
+        let is_proven_at = |due_ns: u64| now_ns.min(self.proven_ns + SILENT_NS) >= due_ns;
         match self.verdict {
-            Verdict::CutOff { since_ns, .. } if now_ns >= since_ns + grace_ns => Some(PortFault::Lasting),
+            Verdict::CutOff { since_ns, .. } if is_proven_at(since_ns + grace_ns) => Some(PortFault::Lasting),
             Verdict::CutOff { .. } => Some(PortFault::CutOff),
             Verdict::Recovering => Some(PortFault::Doubtful),
             _ if is_doubtful(&self.any) || is_doubtful(&self.router) => Some(PortFault::Doubtful),
@@ -257,6 +262,7 @@ impl ClientNetwork {
             if self.targets.is_on_link(proof.responder) {
                 self.peers_responder = Some(proof.responder);
             }
+            self.proven_ns = now_ns;
             self.evidence(proof.loss).take_proof(from, &proof, context.mutation, now_ns);
             if self.any.awaits_confirmation() {
                 self.round_ns = self.round_ns.min(now_ns + URGENT_NS);
@@ -319,6 +325,13 @@ impl ClientNetwork {
         if self.link_pause_ns.is_some() { MISSES_ON_LINK } else { MISSES }
     }
 
+    /// Whether the first probes have shown enough. A neighbour's answer does not, because the switch may have lost its uplink.
+    fn is_checked(&self) -> bool {
+        self.router.has_answered
+            || self.any.has_answered && self.targets.routers().is_empty()
+            || self.any.misses.max(self.router.misses) > DOUBTFUL_MISSES
+    }
+
     fn judge(&mut self, mutation: Mutation, now_ns: u64) {
         let is_proven =
             |evidence: &Evidence| evidence.is_confirmed() || mutation == Mutation::SilenceSuffices;
@@ -341,9 +354,7 @@ impl ClientNetwork {
                 Verdict::CutOff { loss, since_ns: now_ns }
             }
             (Verdict::Recovering, _) if !self.backoff.is_in_force(now_ns) => Verdict::Connected,
-            (Verdict::Unchecked, _) if self.any.has_answered || self.any.misses > DOUBTFUL_MISSES => {
-                Verdict::Connected
-            }
+            (Verdict::Unchecked, _) if self.is_checked() => Verdict::Connected,
             (verdict, _) => verdict,
         };
     }
@@ -407,8 +418,11 @@ impl ClientNetwork {
         let avoided = if self.any.misses == 0 && self.any.has_answered { askers } else { 0 };
         let mut targets = self.targets.routers();
         targets.extend(self.targets.neighbours(context.peers & !avoided, self.round));
-        for known in [self.responder, self.peers_responder].into_iter().flatten() {
-            if !targets.contains(&known) && self.targets.addresses_of(avoided).all(|it| it != known) {
+        // The host that answers this node stays a target, or two nodes behind a dead uplink would make each other ask in turn.
+        let peers_responder =
+            self.peers_responder.filter(|it| self.targets.addresses_of(avoided).all(|own| own != *it));
+        for known in [self.responder, peers_responder].into_iter().flatten() {
+            if !targets.contains(&known) {
                 targets.push(known);
             }
         }
