@@ -189,6 +189,15 @@ pub(crate) fn is_moving(world: &World, number: u8) -> bool {
         && holder.is_some_and(|(_, seen_ns)| world.now_ns < seen_ns + HANDED_OVER_NS)
 }
 
+/// Whether some floating IP has only just fallen silent, as when a node that is cut off steps back.
+pub(crate) fn is_any_moving(world: &World) -> bool {
+    let mut served = world.facts.ports.holders.iter();
+    world.facts.ports.was_any_worse
+        && served.any(|(address, (_, seen_ns))| {
+            world.now_ns < seen_ns + HANDED_OVER_NS && holders(world, *address).next().is_none()
+        })
+}
+
 fn has_only_client_faults(world: &World) -> bool {
     let is_of_clients = |fault: Fault| matches!(fault, Fault::Port(_) | Fault::Router | Fault::Uplink(_));
     let has_own_link = world.plan.links > u8::from(world.plan.clients.is_some_and(|it| it.link.is_some()));

@@ -12,7 +12,7 @@ use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, R
 use ringbeat_core::policy::{BOOT_WAIT_MS, FENCE_TURN_MS};
 
 use super::single_active::{is_availability_first, keeps_resources};
-use super::{floating, held, notified, operations};
+use super::{clients, floating, held, notified, operations};
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::facts::holds::is_marked;
@@ -33,7 +33,9 @@ pub(crate) fn overdue(world: &World) -> Option<Broken> {
     let provider_ms = story.provider.map_or(0, |it| it.needs_ms(story.desired[0].resources.len() as u64));
     let due_ns = world.facts.changed_ns + STEP_NS + (delays.max()? + provider_ms + last_turn_ms(world)) * MS;
     let late_ns = world.now_ns.checked_sub(due_ns)?;
-    pending(world).filter(|(promise, _)| {
+    let broken =
+        pending(world).filter(|(promise, _)| *promise != "service" || !clients::is_any_moving(world));
+    broken.filter(|(promise, _)| {
         !Exemption::LateNode
             .excuses(*promise == "service" && late_ns < BOOT_WAIT_MS * MS && has_late_node(world))
     })
