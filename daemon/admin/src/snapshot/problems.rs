@@ -213,7 +213,14 @@ fn resources(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     // The absent nodes may have quorum, and run what this node has lost sight of.
     let is_unknown = |resource: &ResourceSnapshot| {
         let may_run_elsewhere: bool = !snapshot.quorum.quorate && !resource.is_ok() && !resource.is_running();
-        may_run_elsewhere || has(resource, InstanceState::Unknown)
+        // A daemon that stops in maintenance leaves it running.
+        let mut lost = resource.instances.iter().filter(|it| it.state == InstanceState::Lost);
+        let is_left = !resource.is_running()
+            && !resource.unmanaged
+            && lost.any(|it| {
+                snapshot.nodes.iter().any(|node| node.maintenance && it.node.as_ref() == Some(&node.name))
+            });
+        may_run_elsewhere || is_left || has(resource, InstanceState::Unknown)
     };
     // An unmanaged resource may have been stopped by hand on purpose.
     let is_down = |resource: &ResourceSnapshot| {
