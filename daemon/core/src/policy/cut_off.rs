@@ -153,7 +153,10 @@ mod tests {
             "node = [{}]\ninstance = [{{ resource = 'ip', node = 'a', role = 'started' }}, {instances}]",
             nodes.join(", ")
         );
-        let plan = plan(&toml::from_str(desired).unwrap(), &toml::from_str(&status).unwrap());
+        let plan = plan(
+            &toml::from_str(desired).expect("a configuration"),
+            &toml::from_str(&status).expect("a status"),
+        );
         let shown = plan.placements.iter().filter(|it| it.resource == "ip" || it.role == Role::Promoted);
         shown.map(|it| it.node.as_deref().unwrap_or("-")).collect()
     }

@@ -214,7 +214,8 @@ fn the_agent_of_a_primary_is_cut_off_while_its_node_only_breaks_the_tie() {
         cluster.run();
         cluster.feed(0, Input::Attribute { name: "master-db".to_owned(), value: Some("10".to_owned()) });
         cluster.turn();
-        let (_, promotion) = cluster.acts.iter().find(|(_, act)| act.task == Task::Promote).unwrap().clone();
+        let (_, promotion) =
+            cluster.acts.iter().find(|(_, act)| act.task == Task::Promote).expect("a promotion").clone();
         cluster.run();
         cluster.quorate = true;
         cluster.feed(0, Input::Survivor(true));

@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_message_is_read_as_it_was_written() {
-        let address = |text: &str| text.parse::<IpAddr>().unwrap();
+        let address = |text: &str| text.parse::<IpAddr>().expect("an address");
         let message = NetworkMessage {
             floating: address("192.0.2.100"),
             interface: "enp129s0f0.4094".to_owned(),

@@ -103,13 +103,13 @@ mod tests {
     fn targets(own: &[&str], routers: &[&str], peers: &[(&str, &str)]) -> Targets {
         let interface = ClientInterface {
             ifindex: 2,
-            addresses: own.iter().map(|it| it.parse().unwrap()).collect(),
-            routers: routers.iter().map(|it| it.parse().unwrap()).collect(),
+            addresses: own.iter().map(|it| it.parse().expect("an address")).collect(),
+            routers: routers.iter().map(|it| it.parse().expect("an address")).collect(),
             link: None,
         };
         let peer = |(address, router): &(&str, &str)| PeerInterface {
-            addresses: vec![address.parse().unwrap()],
-            routers: vec![router.parse().unwrap()],
+            addresses: vec![address.parse().expect("an address")],
+            routers: vec![router.parse().expect("an address")],
         };
         Targets { interface, peers: (1..).zip(peers.iter().map(peer)).collect() }
     }
