@@ -78,7 +78,9 @@ impl Board<'_> {
         let reason_to_leave = if waits { PortFault::Lasting } else { PortFault::CutOff };
 
         let is_avoided = |host: HostId, found: PortFault| {
-            if is_holder(host) {
+            // A node that rejoins may still have the address behind its closed gate.
+            let is_replaced = choices.iter().any(|other| is_holder(*other) && fault(*other).is_none());
+            if is_holder(host) && !is_replaced {
                 return found >= reason_to_leave && choices.iter().any(|other| fault(*other).is_none());
             }
             // `resource move` overrules a doubt.

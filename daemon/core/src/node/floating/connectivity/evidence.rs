@@ -31,7 +31,9 @@ pub(super) struct Evidence {
     /// The rounds in a row without an answer.
     pub(super) misses: u32,
     pub(super) has_answered: bool,
-    is_awaited: bool,
+    /// When the last answer came.
+    pub(super) answered_ns: u64,
+    pub(super) is_awaited: bool,
     /// The time and the round of the first miss.
     silent_since: (u64, u32),
     /// When the last outage ended.
@@ -45,7 +47,7 @@ impl Evidence {
         let outage_ns = if self.has_answered { OUTAGE_NS } else { FIRST_OUTAGE_NS };
         let is_outage = self.misses > 1 && self.silent_ns(now_ns) >= outage_ns;
         let resumed_ns = if is_outage { Some(now_ns) } else { self.resumed_ns };
-        *self = Self { has_answered: true, resumed_ns, ..Self::default() };
+        *self = Self { has_answered: true, answered_ns: now_ns, resumed_ns, ..Self::default() };
     }
 
     /// An answer is due by the next round.

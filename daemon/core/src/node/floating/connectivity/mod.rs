@@ -183,7 +183,7 @@ impl Connectivity {
                 table.announce(|record| record.interface == *name, ..);
             }
             if new_peers != 0 {
-                network.advertise(new_peers, true, &mut context);
+                network.meet(new_peers, &mut context);
             }
             self.faults.set(own, name, network.state(peers, now_ns), now_ns, &mut table.outputs);
         }

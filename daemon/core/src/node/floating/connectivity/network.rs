@@ -35,6 +35,8 @@ const POLL_NS: u64 = MS;
 const QUESTION_NS: u64 = 2 * SECOND;
 /// The peers get this node's addresses at least this often.
 const ADVERTISE_NS: u64 = 5 * SECOND;
+/// The peers that have just been met have sent their proofs within this time, also about a router.
+const MEETING_NS: u64 = 2500 * MS;
 /// A silence is reported after this time, even if no node is better off.
 const REPORT_NS: u64 = SECOND;
 
@@ -77,6 +79,8 @@ pub(super) struct ClientNetwork {
     /// The host that is probed while all is well, and the one that a peer has last had an answer from.
     responder: Option<IpAddr>,
     peers_responder: Option<IpAddr>,
+    /// When this node last had no peer, or had yet to ask one.
+    alone_ns: u64,
     /// When a peer last sent a proof.
     proven_ns: u64,
     questions: BTreeMap<u8, (Question, u64)>,
@@ -108,6 +112,7 @@ impl ClientNetwork {
             router: Evidence::default(),
             responder: None,
             peers_responder: None,
+            alone_ns: 0,
             proven_ns: 0,
             questions: BTreeMap::new(),
             verdict: Verdict::Unchecked,
@@ -171,7 +176,29 @@ impl ClientNetwork {
             Verdict::Recovering => Some(PortFault::Doubtful),
             _ if is_doubtful(&self.any) || is_doubtful(&self.router) => Some(PortFault::Doubtful),
             Verdict::Unchecked => Some(PortFault::Unchecked),
-            Verdict::Connected => None,
+            Verdict::Connected => self.is_unsure(now_ns).then_some(PortFault::Unchecked),
+        }
+    }
+
+    /// Whether probes go unanswered, and no peer has proved yet that it is better off.
+    fn is_unsure(&self, now_ns: u64) -> bool {
+        let is_silent = self.any.misses >= DOUBTFUL_MISSES;
+        let has_stalled = now_ns > self.any.answered_ns + SECOND;
+        if self.any.has_answered && (is_silent || has_stalled) {
+            return true;
+        }
+        // A router that is dead for all, or a network that never answers, must not keep addresses away for long.
+        let is_late = now_ns + ROUTER_NS >= self.router_round_ns + STEADY_NS;
+        let lacks_router =
+            self.router.misses > 0 || self.router.is_awaited && (is_late || !self.router.has_answered);
+        (is_silent || lacks_router) && now_ns < self.alone_ns + MEETING_NS
+    }
+
+    /// Peers have been met, which may now have a proof for this node.
+    pub(super) fn meet(&mut self, peers: u64, context: &mut Context<'_, impl Host>) {
+        self.advertise(peers, true, context);
+        if self.any.misses >= self.misses_needed() {
+            self.round_ns = self.round_ns.min(context.now_ns + URGENT_NS);
         }
     }
 
@@ -282,13 +309,16 @@ impl ClientNetwork {
         }
     }
 
-    pub(super) fn advertise(&self, to: u64, wants_reply: bool, context: &mut Context<'_, impl Host>) {
+    fn advertise(&self, to: u64, wants_reply: bool, context: &mut Context<'_, impl Host>) {
         context.outbox.push((to, NetworkMessage { wants_reply, ..self.message(context) }));
     }
 
     /// The answers that have arrived must have been taken.
     pub(super) fn tick(&mut self, context: &mut Context<'_, impl Host>) {
         let now_ns = context.now_ns;
+        if context.peers == 0 || self.is_unchecked() {
+            self.alone_ns = now_ns;
+        }
         self.poll_ns.take_if(|poll_ns| *poll_ns <= now_ns);
         let is_due = self.next_timeout(context.peers) <= now_ns;
         if is_due {
