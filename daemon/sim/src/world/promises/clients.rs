@@ -25,6 +25,8 @@ const MOVED_NS: u64 = 1000 * MS;
 const HANDED_OVER_NS: u64 = 100 * MS;
 /// A node that is cut off and idle has made way for the witness within this time.
 const STEPPED_BACK_NS: u64 = 3000 * MS;
+/// A node that joins, or whose port returns, has checked its network within this time, even if the router is dead.
+const CHECKED_NS: u64 = 6500 * MS;
 /// A node that has recovered takes nothing back for this long.
 const RECOVERY_NS: u64 = 10_000 * MS;
 
@@ -79,7 +81,9 @@ fn due(world: &World) -> Option<(Broken, u64)> {
     }
     let unserved = addresses(world).into_iter().find_map(|(address, name)| {
         let holder = holders(world, address).next()?;
-        let failed_ns = ports[usize::from(holder)].failed_ns?;
+        // A return that was too brief for a probe ends no outage.
+        let failed_ns =
+            ports[usize::from(holder)].failed_ns.and(Some(ports[usize::from(holder)].troubled_ns))?;
         let names = name.map(|name| related(desired, name)).unwrap_or_default();
         let is_banned = |slot: u8| {
             let bans = desired.locations.iter().filter(|it| it.score.is_some_and(|score| score.is_never()));
@@ -175,8 +179,18 @@ fn is_move_needed(world: &World, (from, left_ns): (u8, u64), to: u8) -> bool {
     if is_known && source.failed_ns.is_none() && source.unproven_ns + SLACK_NS < left_ns {
         return false;
     }
+    // Without a router, nodes that answer each other on a switch without an uplink pass for the network.
+    let has_router = world.plan.clients.is_some_and(|layout| layout.has_router);
+    let is_detached =
+        |fault: Fault| matches!(fault, Fault::Uplink(side) if side >> to & 1 == 1 && side != 1 << to);
+    if Exemption::NoThirdHost.excuses(!has_router && world.plan.faults.iter().any(|it| is_detached(it.2))) {
+        return true;
+    }
     // Where nothing else goes wrong and the heartbeats have a network of their own, every move must be for the clients.
-    let was_worse = source.worse_ns.is_some_and(|worse_ns| worse_ns + SLACK_NS >= left_ns);
+    let is_same_outage =
+        |worse_ns: u64| target.failed_ns.is_none() && source.failed_ns.is_some_and(|it| it <= worse_ns);
+    let was_worse =
+        source.worse_ns.is_some_and(|worse_ns| worse_ns + SLACK_NS >= left_ns || is_same_outage(worse_ns));
     let has_waited = |recovered_ns: u64| world.now_ns + SLACK_NS >= recovered_ns + RECOVERY_NS;
     let is_settled = !target.has_given_way || target.recovered_ns.is_some_and(has_waited);
     !is_judged_alone || was_worse || facts.was_any_worse && is_settled
@@ -198,8 +212,22 @@ pub(crate) fn is_any_moving(world: &World) -> bool {
         })
 }
 
+/// Whether a node that has joined may only now be known to reach the clients, because probes have gone unanswered.
+pub(crate) fn is_checking(world: &World) -> bool {
+    let started = world.nodes.iter().map(|node| node.daemon.started_ns);
+    let mended = world.facts.ports.ports.iter().map(|port| port.mended_ns);
+    let joined_ns = started.chain(mended).fold(world.facts.network.met_ns, u64::max);
+    let never_answers = world.plan.clients.is_some_and(|layout| layout.isolates_nodes && !layout.has_router);
+    (never_answers || world.plan.faults.iter().any(|it| is_of_clients(it.2)))
+        && joined_ns > BEGIN_NS + SLACK_NS
+        && world.now_ns < joined_ns + CHECKED_NS
+}
+
+const fn is_of_clients(fault: Fault) -> bool {
+    matches!(fault, Fault::Port(_) | Fault::Router | Fault::Uplink(_))
+}
+
 fn has_only_client_faults(world: &World) -> bool {
-    let is_of_clients = |fault: Fault| matches!(fault, Fault::Port(_) | Fault::Router | Fault::Uplink(_));
     let has_own_link = world.plan.links > u8::from(world.plan.clients.is_some_and(|it| it.link.is_some()));
     has_own_link
         && world.upper.story.deeds.is_empty()

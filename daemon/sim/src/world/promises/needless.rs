@@ -8,6 +8,7 @@ use ringbeat_core::failover::Act;
 use ringbeat_core::policy::desired::{Desired, Fence, Kind, Meta, PlacementStrategy};
 use ringbeat_core::policy::plan::Task;
 
+use super::clients;
 use super::single_active::{NOTICE_NS, is_availability_first};
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
@@ -131,6 +132,7 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         && if act.fence == Fence::Lease { ports.was_any_worse } else { ports.was_any_worse_for_long };
     let is_needed = is_commanded
         || follows_clients
+        || is_loose && clients::is_checking(world) && world.reaches_clients(slot)
         || absent >> slot & 1 == 1
         || episode.doubled.contains(name)
         || failures.any_of(desired, &names)
