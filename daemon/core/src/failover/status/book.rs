@@ -362,13 +362,15 @@ impl Book {
         let Some(node) = self.page(from) else { return News::Nothing };
         // It may not have heard yet that it may go.
         let is_released = traits.is_released || node.standing.traits.is_released;
-        let mut before = std::mem::replace(&mut node.standing.traits, Traits { is_released, ..traits });
+        let before = std::mem::replace(&mut node.standing.traits, Traits { is_released, ..traits });
         let now = &node.standing.traits;
         let is_silent = before.is_silent || now.is_silent;
-        let mut now = Traits { is_silent, is_armed: before.is_armed, ..now.clone() };
-        // This signal changes in the middle of every move, and no plan depends on it while all nodes are members.
-        for traits in [&mut before, &mut now] {
-            traits.attributes.remove(SignalKind::Serving.prefix());
+        let now = Traits { is_silent, is_armed: before.is_armed, ..now.clone() };
+        // This signal changes in the middle of a move, and must not replace its plan. Whatever else its message brings would have
+        // waited for a later one.
+        let serving = |traits: &Traits| traits.attributes.get(SignalKind::Serving.prefix()).cloned();
+        if serving(&before).is_some() && serving(&before) != serving(&now) {
+            return News::Nothing;
         }
         if before == now {
             News::Nothing
