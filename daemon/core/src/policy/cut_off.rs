@@ -200,11 +200,14 @@ mod tests {
 
     #[test]
     fn a_primary_follows_after_the_grace_period_if_it_has_a_successor() {
-        let instances = "{ resource = 'db', node = 'a', role = 'promoted' },
-            { resource = 'db', node = 'b', role = 'unpromoted' }, { resource = 'db', node = 'c', role = 'unpromoted' }";
         let desired = [PRIMARY, ADDRESS, DATABASE].concat();
         for (fault, score, wanted) in [("cut-off", 100, "aa"), ("lasting", 100, "cc"), ("lasting", -1, "aa")]
         {
+            let instances = &format!(
+                "{{ resource = 'db', node = 'a', role = 'promoted', promotion_score = 1000 }},
+                 {{ resource = 'db', node = 'b', role = 'unpromoted', promotion_score = -1 }},
+                 {{ resource = 'db', node = 'c', role = 'unpromoted', promotion_score = {score} }}"
+            );
             assert_eq!(
                 placed(&desired, [(fault, 1000), ("", -1), ("", score)], instances),
                 wanted,

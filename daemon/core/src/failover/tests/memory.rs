@@ -310,6 +310,9 @@ fn what_was_given_up_stays_down_without_its_node() {
     }
     cluster.feed(1, Input::Cleanup { resource: None, slot: None });
     cluster.turn();
+    // The unseen node is fenced only now that a start waits for it.
+    cluster.feed(1, Input::Fenced { slot: 0, began: None, is_dead: true, reason: String::new() });
+    cluster.turn();
     assert_eq!(cluster.tasks(), [(1, Task::Start)]);
 }
 
