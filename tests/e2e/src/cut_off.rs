@@ -21,6 +21,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "cut_off/three_servers", needs: ALL, timeout: LONG, run: three_servers },
     Test { name: "cut_off/pair_with_a_gateway", needs: ALL, timeout: LONG, run: pair_with_a_gateway },
     Test { name: "cut_off/pair_with_a_witness", needs: ALL, timeout: LONG, run: pair_with_a_witness },
+    Test { name: "cut_off/pair_with_one_link", needs: ALL, timeout: LONG, run: pair_with_one_link },
 ];
 
 const ENTRY: &str = "10.78.0.100/24";
@@ -193,5 +194,26 @@ fn pair_with_a_witness(ctx: &mut Ctx) -> Result<()> {
         prints(&other, "doctor", &[&format!("{node} is no member, because {node} is cut off on svc0")])?;
         lab.set_service_forwarding(node, true)?;
     }
+    lab.down()
+}
+
+/// The holder keeps the tie-breaking vote, so the address cannot move, and `doctor` must not say that it would.
+fn pair_with_one_link(ctx: &mut Ctx) -> Result<()> {
+    let config = "[cluster]\nname = 'lab'\n[[link]]\nid = 0\ninterval_us = 40000\n\
+         [[node]]\nid = 1\nname = 'n1'\naddresses = ['10.78.0.1']\n\
+         [[node]]\nid = 2\nname = 'n2'\naddresses = ['10.78.0.2']\n";
+    let spec = LabSpec { nodes: 2, config: Some(config.to_owned()), addresses: Vec::new(), ..ctx.spec() };
+    let lab = Lab::up(spec)?;
+    lab.start_all()?;
+    all_quorate(&lab)?;
+    let n2 = lab.node("n2")?;
+    apply(&n2, &group(&[IPV4], "n1"))?;
+    wait("n1 serves", || Ok(holder(&lab, &[IPV4])?.as_deref() == Some("n1")))?;
+    prints(&n2, "doctor", &["svc0 is the only link of two nodes, so a floating IP stays"])?;
+
+    lab.set_service_forwarding("n1", false)?;
+    wait("n2 has no quorum", || Ok(!status(&n2)?.quorate))?;
+    thread::sleep(VERDICT);
+    ensure!(count(&n2, &[IPV4])? == 0, "the address has moved");
     lab.down()
 }

@@ -21,6 +21,19 @@ pub fn client_network_finding(snapshot: &ClusterSnapshot) -> Option<Finding> {
         networks.iter().partition(|network| network.has_gateway || network.neighbours > 1);
     // Where the clients' network is the only link, a node that loses it also loses its lease.
     let is_only_link = |network: &&ClientNetworkReport| matches!(&snapshot.links[..], [link] if link.interface == network.interface);
+    // Not so the one of two nodes that has the tie-breaking vote, and its peer then has no quorum.
+    if snapshot.quorum.tie_breaker.is_some()
+        && let Some(ClientNetworkReport { interface, .. }) = networks.iter().find(is_only_link)
+    {
+        return Some(Finding::new(
+            CHECK,
+            Health::Good,
+            format!(
+                "{interface} is the only link of two nodes, so a floating IP stays on a node that is cut off there"
+            ),
+            "add a second [[link]] on a separate network, or a witness",
+        ));
+    }
     Some(if blind.iter().all(is_only_link) {
         let all = [watched, blind].concat();
         Finding::good(CHECK, format!("floating IPs leave a node that is cut off on {}", names(&all)))
