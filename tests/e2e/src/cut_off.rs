@@ -22,6 +22,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "cut_off/pair_with_a_gateway", needs: ALL, timeout: LONG, run: pair_with_a_gateway },
     Test { name: "cut_off/pair_with_a_witness", needs: ALL, timeout: LONG, run: pair_with_a_witness },
     Test { name: "cut_off/pair_with_one_link", needs: ALL, timeout: LONG, run: pair_with_one_link },
+    Test { name: "cut_off/separate_subnets", needs: ALL, timeout: LONG, run: separate_subnets },
 ];
 
 const ENTRY: &str = "10.78.0.100/24";
@@ -215,5 +216,26 @@ fn pair_with_one_link(ctx: &mut Ctx) -> Result<()> {
     wait("n2 has no quorum", || Ok(!status(&n2)?.quorate))?;
     thread::sleep(VERDICT);
     ensure!(count(&n2, &[IPV4])? == 0, "the address has moved");
+    lab.down()
+}
+
+/// Each server has a subnet and a gateway of its own, as at a hoster. The client is both gateways.
+fn separate_subnets(ctx: &mut Ctx) -> Result<()> {
+    const HOSTED: &str = "10.78.0.101/32";
+    let lab = Lab::up(LabSpec { nodes: 2, addresses: Vec::new(), profile: "wan".to_owned(), ..ctx.spec() })?;
+    for (number, node) in (1..).zip(lab.nodes()) {
+        shell(&lab.client(), &format!("ip address add 10.79.{number}.250/24 dev svc0"))?;
+        let own = format!("ip address flush dev svc0 && ip address add 10.79.{number}.1/24 dev svc0");
+        shell(&node, &format!("{own} && ip route add default via 10.79.{number}.250"))?;
+    }
+    lab.start_all()?;
+    all_quorate(&lab)?;
+    let text = group(&[HOSTED], "n1").replace("parameters = {", "parameters = { interface = 'svc0',");
+    apply(&lab.node("n2")?, &text)?;
+    wait("n1 serves", || Ok(holder(&lab, &[HOSTED])?.as_deref() == Some("n1")))?;
+    for node in lab.nodes() {
+        wait("the gateway answers", || Ok(status(&node)?.client_networks.iter().any(|it| it.has_gateway)))?;
+    }
+    cut_off(ctx, &lab, "n1", &[HOSTED])?;
     lab.down()
 }
