@@ -143,12 +143,10 @@ mod tests {
     const PRIMARY: &str = "clone = [{ name = 'dbs', of = 'db', promotable = true }]
         colocation = [{ name = 'tie', resource = 'ip', with = 'dbs', with_role = 'promoted' }]\n";
 
-    /// Where `ip` goes from `a`, and the primary if there is one. Each node has a fault of its port, and a promotion score.
-    fn placed(desired: &str, nodes: [(&str, i32); 3], instances: &str) -> String {
-        let node = |(name, (fault, score)): (&str, (&str, i32))| {
-            format!(
-                "{{ name = '{name}', attributes = {{ '#faulty-port-eth0' = '{fault} 192.0.2.0/24', master-db = {score} }} }}"
-            )
+    /// Where `ip` goes from `a`, and the primary if there is one. Each node has a fault of its port.
+    fn placed(desired: &str, nodes: [&str; 3], instances: &str) -> String {
+        let node = |(name, fault): (&str, &str)| {
+            format!("{{ name = '{name}', attributes = {{ '#faulty-port-eth0' = '{fault} 192.0.2.0/24' }} }}")
         };
         let nodes: Vec<String> = ["a", "b", "c"].into_iter().zip(nodes).map(node).collect();
         let status = format!(
@@ -175,7 +173,7 @@ mod tests {
             (["", "doubtful", ""], "a"),
             (["", "unchecked", ""], "a"),
         ] {
-            assert_eq!(placed(&prefers_b, faults.map(|fault| (fault, 0)), ""), wanted, "{faults:?}");
+            assert_eq!(placed(&prefers_b, faults, ""), wanted, "{faults:?}");
         }
     }
 
@@ -186,7 +184,7 @@ mod tests {
                 "[[resource]]\nname = 'ip'\nkind = 'ocf'\nagent = 'heartbeat:IPaddr2'
                  parameters = {{ ip = '192.0.2.9'{parameters} }}"
             );
-            assert_eq!(placed(&desired, [("lasting", 0), ("", 0), ("", 0)], ""), wanted, "{parameters}");
+            assert_eq!(placed(&desired, ["lasting", "", ""], ""), wanted, "{parameters}");
         }
     }
 
@@ -194,7 +192,7 @@ mod tests {
     fn the_fault_of_another_network_moves_nothing() {
         for parameters in ["198.51.100.9/24'", "192.0.2.9/24', interface = 'eth1'"] {
             let desired = ADDRESS.replace("192.0.2.9/24'", parameters);
-            assert_eq!(placed(&desired, [("lasting", 0), ("", 0), ("", 0)], ""), "a");
+            assert_eq!(placed(&desired, ["lasting", "", ""], ""), "a");
         }
     }
 
@@ -208,11 +206,7 @@ mod tests {
                  {{ resource = 'db', node = 'b', role = 'unpromoted', promotion_score = -1 }},
                  {{ resource = 'db', node = 'c', role = 'unpromoted', promotion_score = {score} }}"
             );
-            assert_eq!(
-                placed(&desired, [(fault, 1000), ("", -1), ("", score)], instances),
-                wanted,
-                "{fault}"
-            );
+            assert_eq!(placed(&desired, [fault, "", ""], instances), wanted, "{fault}");
         }
     }
 
@@ -231,7 +225,7 @@ mod tests {
                 "{ resource = 'db', node = 'a', role = 'started' }",
             ),
         ] {
-            assert_eq!(placed(&desired, [("lasting", 0), ("", 0), ("", 0)], instances), "b", "{desired}");
+            assert_eq!(placed(&desired, ["lasting", "", ""], instances), "b", "{desired}");
         }
     }
 
@@ -243,6 +237,6 @@ mod tests {
                          {{ name = 'c', resource = 'db', node = 'c', score = '-INFINITY' }}]\n{ADDRESS}{DATABASE}"
         );
         let instances = "{ resource = 'db', node = 'a', role = 'started' }";
-        assert_eq!(placed(&desired, [("lasting", 0), ("", 0), ("", 0)], instances), "a");
+        assert_eq!(placed(&desired, ["lasting", "", ""], instances), "a");
     }
 }

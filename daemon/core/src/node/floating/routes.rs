@@ -76,7 +76,8 @@ impl AddressOptions {
         for resource in
             desired.resources.iter().filter(|_| !desired.is_trial()).map(|resource| desired.whole(resource))
         {
-            if let Some((address, interface)) = resource.floating_ip().filter(|_| desired.migration.is_none())
+            if desired.migration.is_none()
+                && let Some((address, interface)) = resource.floating_ip()
             {
                 options.watched.push((scope::scoped(address, interface), interface.to_owned()));
             }

@@ -58,7 +58,9 @@ fn shared(status: &Status, controller: &Controller) -> Status {
     for node in &mut shared.nodes {
         node.standby = false;
         // A daemon that has not met all nodes does not know their order.
-        node.fence_turn.take_if(|_| has_absent_node);
+        if has_absent_node {
+            node.fence_turn = None;
+        }
     }
     let is_stored = |instance: &Instance| {
         let on_node =

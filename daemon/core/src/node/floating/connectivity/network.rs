@@ -396,7 +396,9 @@ impl ClientNetwork {
         let is_silent = self.any.misses > 0 || !self.any.has_answered;
         let is_asked = self.questions.values().any(|(question, _)| question.loss == Loss::All);
         let responder = self.responder.filter(|_| !is_silent && !is_asked);
-        if let Some(responder) = responder.filter(|_| !self.has_heartbeats) {
+        if !self.has_heartbeats
+            && let Some(responder) = responder
+        {
             self.probe(responder, context);
         }
         let probes_all = responder.is_none() && (!self.has_heartbeats || is_asked);
