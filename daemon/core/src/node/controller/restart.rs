@@ -48,8 +48,9 @@ impl Controller {
             self.give(Input::Recalled { failures: failures.clone() });
         }
         // The node may have been cut off while it was down, and must not attract a floating IP before it knows.
+        // Without a stored configuration, it does not even know whether there is one.
         let is_unchecked = saved.failover.is_none()
-            && desired.is_some_and(|it| !AddressOptions::of(it).watches_nothing())
+            && desired.is_none_or(|it| !AddressOptions::of(it).watches_nothing())
             && !self.is_witness()
             && self.mutation != Mutation::PortUnchecked;
         match stored {

@@ -38,6 +38,8 @@ use crate::slots::bits;
 pub const CLIENT_NETWORKS_MAX: usize = 64;
 /// A node that is cut off steps back in the choice of members once it has been idle for this long.
 const IDLE_NS: u64 = SECOND;
+/// For this long after a stall, only a probe shows that a port works.
+const STALE_NS: u64 = SECOND;
 
 /// A watched interface of this node, for `status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +74,8 @@ pub(super) struct Connectivity {
     reported: Option<Vec<FaultyPort>>,
     is_deaf: bool,
     idle_since_ns: Option<u64>,
+    /// When a stall of this node has ended, if that was less than [`STALE_NS`] ago.
+    stalled_ns: Option<u64>,
 }
 
 impl Connectivity {
@@ -143,7 +147,7 @@ impl Connectivity {
         let Some(message) = NetworkMessage::from_bytes(bytes) else { return };
         self.faults.set(from, &message.interface, message.state, table.now_ns, &mut table.outputs);
         let mut context = self.context(table, host);
-        if message.question.is_some() {
+        if message.question.is_some() && !self.has_stalled(context.now_ns) {
             self.take_answers(&mut context);
         }
         if let Some(network) = self.interfaces.get(&message.floating).and_then(|it| self.networks.get_mut(it))
@@ -160,11 +164,18 @@ impl Connectivity {
         let peers = (detector.heard() | detector.heard_without_daemon()) & !(1 << own);
         let new_peers = peers & !std::mem::replace(&mut self.peers, peers);
         self.faults.expire(peers | 1 << own, now_ns);
-        if self.networks.is_empty() && self.reported.is_none() && self.resources.iter().all(Vec::is_empty) {
+        if self.networks.is_empty() && self.resources.is_none() {
             return;
         }
 
-        let links = bits(peers).fold(0, |links, slot| links | detector.links_of(slot));
+        // After a stall, the heartbeats and the waiting answers are as old as the stall.
+        if self.has_stalled(now_ns) {
+            host.take_answers();
+            self.stalled_ns = Some(now_ns);
+        }
+        self.stalled_ns.take_if(|stalled_ns| now_ns >= *stalled_ns + STALE_NS);
+        let is_fresh = self.stalled_ns.is_none();
+        let links = bits(peers).filter(|_| is_fresh).fold(0, |links, slot| links | detector.links_of(slot));
         for network in self.networks.values_mut() {
             let link = network.targets.interface.link.as_ref().map(|link| link.id);
             let timeout_ns = link.and_then(|id| supervisor.link_timeout_ns(id)).unwrap_or(u64::MAX);
@@ -204,6 +215,10 @@ impl Connectivity {
 
     pub(super) fn next_timeout(&self) -> u64 {
         self.networks.values().map(|network| network.next_timeout(self.peers)).min().unwrap_or(u64::MAX)
+    }
+
+    fn has_stalled(&self, now_ns: u64) -> bool {
+        self.networks.values().any(|network| network.is_overdue(now_ns))
     }
 
     /// Whether the first verdict on some network is about to come.

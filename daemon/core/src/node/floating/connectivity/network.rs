@@ -138,6 +138,11 @@ impl ClientNetwork {
         matches!(self.verdict, Verdict::CutOff { .. })
     }
 
+    /// Whether the next round is so late that this node must have stalled.
+    pub(super) fn is_overdue(&self, now_ns: u64) -> bool {
+        !self.is_unchecked() && now_ns > self.round_ns + SECOND
+    }
+
     /// Whether a gateway used to answer, and no host has for as long as a verdict takes without heartbeats.
     pub(super) const fn is_deaf(&self, now_ns: u64) -> bool {
         self.router.has_answered
@@ -189,8 +194,8 @@ impl ClientNetwork {
         }
         // A router that is dead for all, or a network that never answers, must not keep addresses away for long.
         let is_late = now_ns + ROUTER_NS >= self.router_round_ns + STEADY_NS;
-        let lacks_router =
-            self.router.misses > 0 || self.router.is_awaited && (is_late || !self.router.has_answered);
+        let is_unconfirmed = !self.router.has_answered || self.any.resumed_ns > Some(self.router.answered_ns);
+        let lacks_router = self.router.misses > 0 || self.router.is_awaited && (is_late || is_unconfirmed);
         (is_silent || lacks_router) && now_ns < self.alone_ns + MEETING_NS
     }
 
