@@ -60,6 +60,11 @@ impl World {
             let is_new = now_ns < self.nodes[usize::from(slot)].daemon.started_ns + SAME_OUTAGE_NS;
             is_new || (0..self.plan.nodes).any(|other| other != slot && self.reaches_node(slot, other))
         });
+        // To the nodes, a switch without an uplink looks like a dead router, and its hosts may be clients.
+        let has_neighbour = self
+            .slots(|slot| (0..self.plan.nodes).any(|other| other != slot && self.reaches_node(slot, other)));
+        let deaf_beside_neighbours =
+            if connected == 0 && has_neighbour & servers != 0 { !has_neighbour } else { 0 };
         let grace_ns = self.facts.desired().map_or(0, |it| it.cluster.grace_period_ms * MS);
         let facts = &mut self.facts.ports;
         facts.ports.resize(self.plan.nodes.into(), Port::default());
@@ -85,7 +90,7 @@ impl World {
         // nor can a daemon that has started since.
         let started_ns: Vec<u64> = self.nodes.iter().map(|node| node.daemon.started_ns).collect();
         let before = facts.ports.clone();
-        for port in &mut facts.ports {
+        for (own, port) in facts.ports.iter_mut().enumerate() {
             let Some(failed_ns) = port.failed_ns.filter(|at_ns| now_ns >= at_ns + SAME_OUTAGE_NS) else {
                 continue;
             };
@@ -96,7 +101,7 @@ impl World {
                         || other.mended_ns <= started_ns[slot] + SLACK_NS
                         || now_ns + SLACK_NS >= other.mended_ns + SHARED_OUTAGE_WAIT_NS)
             };
-            if before.iter().enumerate().any(is_better) {
+            if before.iter().enumerate().any(is_better) || deaf_beside_neighbours >> own & 1 == 1 {
                 port.worse_ns = Some(now_ns);
                 facts.was_any_worse = true;
             }

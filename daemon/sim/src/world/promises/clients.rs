@@ -223,6 +223,13 @@ pub(crate) fn is_checking(world: &World) -> bool {
         && world.now_ns < joined_ns + CHECKED_NS
 }
 
+/// Whether a node has just started, and no server reaches the clients. A preference may then move a floating IP to it.
+pub(crate) fn has_started_in_outage(world: &World) -> bool {
+    let mut started = world.nodes.iter().map(|node| node.daemon.started_ns);
+    started.any(|at_ns| at_ns > BEGIN_NS + SLACK_NS && world.now_ns < at_ns + CHECKED_NS)
+        && world.slots(|slot| world.reaches_clients(slot) && world.upper.story.witness != Some(slot)) == 0
+}
+
 const fn is_of_clients(fault: Fault) -> bool {
     matches!(fault, Fault::Port(_) | Fault::Router | Fault::Uplink(_))
 }

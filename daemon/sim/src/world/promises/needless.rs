@@ -133,6 +133,7 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let is_needed = is_commanded
         || follows_clients
         || is_loose && clients::is_checking(world) && world.reaches_clients(slot)
+        || prefers_other && clients::has_started_in_outage(world)
         || absent >> slot & 1 == 1
         || episode.doubled.contains(name)
         || failures.any_of(desired, &names)
