@@ -217,6 +217,8 @@ pub enum Mutation {
     ServingUnranked,
     /// A change of the order of fencing counts although the other nodes may have missed it.
     FenceOrderAssumed,
+    /// A node takes the first turn at fencing although its peer is still a sole survivor.
+    SurvivorRanked,
     /// A node that was never seen is fenced although no action waits for that.
     UnseenAlwaysFenced,
     /// With `no_quorum_policy = "ignore"`, a majority does not fence a lost node that runs nothing.

@@ -26,6 +26,8 @@ pub(super) struct NodeContext {
     pub(super) has_survivor: bool,
     /// See [`Input::TieBreak`](super::Input::TieBreak).
     pub(super) breaks_tie: bool,
+    /// See [`Input::SurvivorLost`](super::Input::SurvivorLost).
+    pub(super) has_lost_survivor: bool,
     /// See [`Input::ClientsLost`](super::Input::ClientsLost).
     pub(super) has_lost_clients: bool,
     /// See [`Input::Admitted`](super::Input::Admitted).
@@ -53,6 +55,7 @@ impl NodeContext {
             quorate: false,
             has_survivor: false,
             breaks_tie: false,
+            has_lost_survivor: false,
             has_lost_clients: false,
             admitted: View::NONE,
             authority: Authority::default(),

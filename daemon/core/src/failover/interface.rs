@@ -78,6 +78,8 @@ pub enum Input {
     Survivor(bool),
     /// Likewise: whether that lease rests only on the tie-breaking vote of two nodes, so that the peer may be running.
     TieBreak(bool),
+    /// Likewise: whether a node outside the view was the sole survivor when it was last heard.
+    SurvivorLost(bool),
     /// Whether this node has lost a client network, and so lets other partitions fence first.
     ClientsLost(bool),
     /// What this node knows of its right to start resources has changed.

@@ -43,6 +43,10 @@ impl Failover {
                 self.context.has_survivor = has_survivor;
                 return;
             }
+            Input::SurvivorLost(has_lost_survivor) => {
+                self.context.has_lost_survivor = has_lost_survivor;
+                return;
+            }
             Input::TieBreak(breaks_tie) => {
                 self.context.breaks_tie = breaks_tie;
                 return;

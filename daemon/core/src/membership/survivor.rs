@@ -81,6 +81,11 @@ impl Membership {
         self.survivor.outside
     }
 
+    /// Whether a node outside the installed view was the sole survivor when it was last heard.
+    pub fn has_lost_survivor(&self) -> bool {
+        self.survivors() & !self.installed.view.members != 0
+    }
+
     /// The nodes that this one hears, or that another member of the installed view says it hears.
     pub fn heard_by_members(&self) -> u64 {
         let members = bits(self.installed.view.members & self.hears).filter_map(|slot| self.row(slot));

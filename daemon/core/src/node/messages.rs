@@ -167,6 +167,8 @@ pub struct ViewStatus {
     pub breaks_tie: bool,
     /// There is a sole survivor, and it is not a member.
     pub has_survivor_outside: bool,
+    /// A node outside the view was the sole survivor when it was last heard.
+    pub has_lost_survivor: bool,
     /// Rises when other nodes may have served without this one, and no member can tell.
     pub gaps: u32,
     /// The longest failure detection timeout, in ns.

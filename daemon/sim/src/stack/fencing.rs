@@ -77,6 +77,19 @@ fn split(number: u64) -> Seed {
     seed
 }
 
+/// A node whose disk fails returns from a shutdown, and gets the resources. Its peer is still the sole survivor when they part.
+fn unstored_return(number: u64) -> Seed {
+    let (home, cut_ms) = ((number % 2) as u8, FAULT_MS + 6000);
+    let mut seed = cluster(number, 2, home, &[("ip", ADDRESS)])
+        .with([(FAULT_MS, LASTING_MS, Fault::StoreFails(home)), (cut_ms, LASTING_MS, Fault::Parted(1))])
+        .edit(0, |desired| {
+            (desired.cluster.grace_period_ms, desired.cluster.priority_fencing_delay_ms) = (600, 1000);
+        });
+    seed.story.deeds.push(((FAULT_MS + 500) * MS, Deed::Leave(home)));
+    seed.plan.trouble_ns = (cut_ms + 5000) * MS;
+    seed
+}
+
 /// An idle one of three nodes that ignore quorum is cut off.
 fn idle_minority(number: u64) -> Seed {
     let (home, end_ms) = ((number % 3) as u8, FAULT_MS + 7000);
@@ -173,7 +186,13 @@ fn the_node_that_reaches_the_clients_survives() {
     holds(60, failed_port);
 }
 
+#[test]
+fn a_sole_survivor_fences_first() {
+    holds(20, unstored_return);
+}
+
 caught! {
+    survivor_ranked: one_survivor by SurvivorRanked in unstored_return;
     deaf_fences_first: expected_holder by DeafFencesFirst in failed_port;
     idle_minority_spared: expected_holder by IdleMinoritySpared in idle_minority;
     fence_turn_skipped: one_survivor by FenceTurnSkipped in split;

@@ -37,7 +37,9 @@ impl FenceOrder {
             return;
         }
         if context.resource_nodes().any(|(slot, _)| !context.view.has(slot)) {
-            if context.has_lost_clients && context.mutation != Mutation::DeafFencesFirst {
+            let is_deaf = context.has_lost_clients && context.mutation != Mutation::DeafFencesFirst;
+            // A sole survivor stays one until its peer has stored its return. It counts as a majority, and waits for no turn.
+            if is_deaf || context.has_lost_survivor && context.mutation != Mutation::SurvivorRanked {
                 self.agreed = None;
             }
             return;

@@ -371,6 +371,7 @@ impl Controller {
         bits(self.survival.vouched).for_each(|slot| self.devices.fencer.vouch(slot, view));
         self.give(Input::Survivor(status.has_survivor));
         self.give(Input::TieBreak(status.breaks_tie));
+        self.give(Input::SurvivorLost(status.has_lost_survivor));
         self.give(Input::Silent { is_silent: status.is_silent });
         self.give(Input::Speak { protocol });
         self.report_restarting_peers();

@@ -566,6 +566,7 @@ impl Supervisor {
             is_silent: !gates::serves(kernel),
             has_survivor: self.membership.survivor().is_some(),
             breaks_tie: self.membership.is_breaking_tie(),
+            has_lost_survivor: self.membership.has_lost_survivor(),
             has_survivor_outside: self.membership.survivor_outside().is_some(),
         };
         let has_majority = status.quorate == Some(true) && ballot.has_quorum(view.members);
