@@ -34,6 +34,11 @@ impl Backoff {
         self.until_ns = now_ns + self.length_ns;
     }
 
+    /// It begins again with the same length.
+    pub(super) const fn restart(&mut self, now_ns: u64) {
+        self.until_ns = now_ns + self.length_ns;
+    }
+
     pub(super) const fn is_in_force(&self, now_ns: u64) -> bool {
         now_ns < self.until_ns
     }

@@ -53,6 +53,11 @@ enum Verdict {
     Recovering,
 }
 
+/// Whether a peer gets answers that this node has missed more than once.
+fn is_doubtful(evidence: &Evidence) -> bool {
+    evidence.misses >= DOUBTFUL_MISSES && evidence.connected_peers() != 0
+}
+
 /// What a network needs of its surroundings for one input.
 pub(super) struct Context<'a, H> {
     pub(super) host: &'a mut H,
@@ -83,6 +88,8 @@ pub(super) struct ClientNetwork {
     alone_ns: u64,
     /// When a peer last sent a proof.
     proven_ns: u64,
+    /// Until when the network is taken to be down, because a peer that used to get answers gets none.
+    outage_until_ns: u64,
     questions: BTreeMap<u8, (Question, u64)>,
     verdict: Verdict,
     backoff: Backoff,
@@ -114,6 +121,7 @@ impl ClientNetwork {
             peers_responder: None,
             alone_ns: 0,
             proven_ns: 0,
+            outage_until_ns: 0,
             questions: BTreeMap::new(),
             verdict: Verdict::Unchecked,
             backoff: Backoff::default(),
@@ -171,8 +179,6 @@ impl ClientNetwork {
 
     /// What speaks against this node. Being cut off for `grace_ns` also moves what is costly to move.
     pub(super) fn fault(&self, grace_ns: u64, now_ns: u64) -> Option<PortFault> {
-        let is_doubtful =
-            |evidence: &Evidence| evidence.misses >= DOUBTFUL_MISSES && evidence.connected_peers() != 0;
         // The peers may have fallen silent too since the verdict.
         let is_proven_at = |due_ns: u64| now_ns.min(self.proven_ns + SILENT_NS) >= due_ns;
         match self.verdict {
@@ -190,6 +196,10 @@ impl ClientNetwork {
         let is_silent = self.any.misses >= DOUBTFUL_MISSES;
         let has_stalled = now_ns > self.any.answered_ns + SECOND;
         if self.any.has_answered && (is_silent || has_stalled) {
+            return true;
+        }
+        // A node that has started in an outage must not pass for better off than those that know of it.
+        if is_silent && now_ns < self.outage_until_ns {
             return true;
         }
         // A router that is dead for all, or a network that never answers, must not keep addresses away for long.
@@ -282,6 +292,9 @@ impl ClientNetwork {
         let is_new = self.targets.peers.insert(from, PeerInterface { addresses, routers }).is_none();
         if wants_reply {
             self.advertise(1 << from, false, context);
+        }
+        if state == PortState::Silent {
+            self.outage_until_ns = now_ns + MEETING_NS;
         }
         // This node may be the only one that can serve.
         if state == PortState::CutOffHolder && self.verdict == Verdict::Recovering {
@@ -387,6 +400,11 @@ impl ClientNetwork {
             }
             (_, Some(loss)) if mutation != Mutation::CutOffUnnoticed => {
                 Verdict::CutOff { loss, since_ns: now_ns }
+            }
+            // Only a neighbour is back so far, and the peers still reach a router that this node does not.
+            (Verdict::Recovering, _) if is_doubtful(&self.router) => {
+                self.backoff.restart(now_ns);
+                Verdict::Recovering
             }
             (Verdict::Recovering, _) if !self.backoff.is_in_force(now_ns) => Verdict::Connected,
             (Verdict::Unchecked, _) if self.is_checked() => Verdict::Connected,
