@@ -27,6 +27,8 @@ const HANDED_OVER_NS: u64 = 100 * MS;
 const STEPPED_BACK_NS: u64 = 3000 * MS;
 /// A node that joins, or whose port returns, has checked its network within this time, even if the router is dead.
 const CHECKED_NS: u64 = 6500 * MS;
+/// The nodes have found a blocked ring port, and left out a node behind it, within this time.
+const RING_CHECKED_NS: u64 = 3000 * MS;
 /// A node that has recovered takes nothing back for this long.
 const RECOVERY_NS: u64 = 10_000 * MS;
 
@@ -106,8 +108,11 @@ fn due(world: &World) -> Option<(Broken, u64)> {
         } else {
             0
         };
-        let time_ns =
-            MOVED_NS + grace_ms * MS + if is_slow { SHARED_OUTAGE_WAIT_NS + 3 * SLACK_NS } else { 0 };
+        let has_blocked_ring = world.faults().any(|fault| matches!(fault, Fault::RingOnly(..)));
+        let time_ns = MOVED_NS
+            + grace_ms * MS
+            + if is_slow { SHARED_OUTAGE_WAIT_NS + 3 * SLACK_NS } else { 0 }
+            + if has_blocked_ring { RING_CHECKED_NS } else { 0 };
         let how = format!("no client reaches {address} on {holder}, and nodes {better:b} could serve it");
         Some((("clients_served", how), time_ns))
     });
