@@ -70,7 +70,7 @@ systemctl disable ringbeatd
 {clear_pins}
 rm -f {starts}/*.toml
 if [ -d {state} ]; then find {state}/ -xdev -mindepth 1 ! -name lost+found -delete; fi
-rm -f {key} {key}.next {key}.former {config}.removed {config}"
+rm -f {key} {key}.next {key}.former {key}.removed {config}.removed {config}"
     );
     // After a failure this node must still know the others.
     nodes.shells.sort_by_key(|shell| shell.is_local);

@@ -10,6 +10,7 @@ mod member;
 mod new_ports;
 mod options;
 mod plan;
+mod secrets;
 pub(crate) mod timeout;
 
 use std::path::Path;
@@ -79,6 +80,8 @@ struct NodeChange {
     key: Vec<u8>,
     next: Config,
     needs_reload: bool,
+    /// A node that is removed cannot be reached, and so keeps the key.
+    rotates_key: bool,
     /// The changes that an interrupted run has written to this node's file.
     pending: Vec<ChangedKey>,
 }
@@ -171,7 +174,8 @@ impl NodeChange {
                 facts.key = files::read(&mut shell, &key_path)?;
                 let has_key: bool = facts.key.as_ref() == Some(&key);
                 let is_voter: bool = quorum.nodes.iter().any(|node| node.name == entry.name);
-                let is_unretired: bool = has_key && !is_voter && is_former_file(&facts.config, &next);
+                // Its key was replaced when it was removed, so a key proves nothing.
+                let is_unretired: bool = !is_voter && is_former_file(&facts.config, &next);
                 if is_unretired {
                     member::check_idle(&mut shell)?;
                     // As the machine will be once it is retired.
@@ -179,9 +183,10 @@ impl NodeChange {
                     facts.was_removed = true;
                     facts.is_running = false;
                     facts.is_enabled = false;
+                    facts.key.take_if(|_| !has_key);
                 }
                 let is_returning: bool =
-                    facts.was_removed && facts.config == ExistingConfig::Missing && has_key;
+                    facts.was_removed && facts.config == ExistingConfig::Missing && (has_key || is_unretired);
                 facts.has_state &= !is_returning;
                 Ok(Newcomer {
                     shell,
@@ -214,7 +219,18 @@ impl NodeChange {
             plan::check_alike(&next, &config).map(|()| (member, text))
         }))?;
         let members = [(own, text)].into_iter().chain(others).collect();
-        Ok(Self { output, members, newcomers, leavers, key, next, needs_reload, pending: pending.applied })
+        let rotates_key: bool = request.is_off && needs_reload && !edit.remove.is_empty();
+        Ok(Self {
+            output,
+            members,
+            newcomers,
+            leavers,
+            key,
+            next,
+            needs_reload,
+            rotates_key,
+            pending: pending.applied,
+        })
     }
 
     fn plan(&self) -> ChangePlan {
@@ -229,6 +245,8 @@ impl NodeChange {
             self.newcomers.iter().filter(|it| it.is_returning).map(|it| it.name.as_str()).collect();
         let unretired: Vec<&str> =
             self.newcomers.iter().filter(|node| node.is_unretired).map(|node| node.name.as_str()).collect();
+        let rekeyed: Vec<&str> =
+            members.iter().chain(&newcomers).copied().filter(|_| self.rotates_key).collect();
         let steps = [
             ("move the resources away, then stop and disable ringbeatd", &leavers),
             ("rename ringbeat.toml to ringbeat.toml.removed", &leavers),
@@ -237,6 +255,8 @@ impl NodeChange {
             ("set aside the state from before the removal", &returning),
             ("install the key and ringbeat.toml, then enable and start ringbeatd", &newcomers),
             ("reload ringbeatd", &members),
+            ("delete the cluster key and the stored configuration", &leavers),
+            ("replace the cluster key", &rekeyed),
         ];
         let steps = steps.into_iter().filter(|(_, nodes)| !nodes.is_empty());
         ChangePlan {
@@ -263,7 +283,20 @@ impl NodeChange {
                 ));
             }
             error
-        })
+        })?;
+
+        // Only now, because until here the way back needs them.
+        for (_, shell) in &mut self.leavers {
+            secrets::delete(shell, &self.next)?;
+        }
+        if self.rotates_key {
+            self.output.narrate(|_| "Replacing the cluster key\n".to_owned());
+            let members = self.members.iter_mut().map(|(member, _)| &mut member.shell);
+            let mut shells: Vec<&mut NodeShell> =
+                members.chain(self.newcomers.iter_mut().map(|it| &mut it.shell)).collect();
+            secrets::rotate_key(&mut shells, &self.next)?;
+        }
+        Ok(())
     }
 
     fn check_unchanged(&mut self) -> Result<(), SetupError> {
@@ -300,10 +333,13 @@ impl NodeChange {
                 member::retire(shell)
             }
             HostAction::SetStateAside => {
-                let Newcomer { shell, is_unretired, .. } = &mut self.newcomers[at];
+                let Newcomer { shell, facts, is_unretired, .. } = &mut self.newcomers[at];
                 if *is_unretired {
                     member::stop(shell)?;
                     member::retire(shell)?;
+                    if facts.key.is_none() {
+                        secrets::set_key_aside(shell, &self.next)?;
+                    }
                 }
                 member::set_state_aside(shell)
             }
