@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use crate::redact::shown_value;
+
 /// One value that is not what it was.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
@@ -15,7 +17,7 @@ pub struct Difference {
     pub after: Option<String>,
 }
 
-/// What is new, gone or another, in the order of the places.
+/// What is new, gone or another, in the order of the places. Passwords are hidden.
 pub fn differences(before: &str, after: &str) -> Vec<Difference> {
     let (before, after) = (values(before), values(after));
     let places: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
@@ -23,14 +25,14 @@ pub fn differences(before: &str, after: &str) -> Vec<Difference> {
     differ
         .map(|place| Difference {
             place: place.clone(),
-            before: before.get(place).cloned(),
-            after: after.get(place).cloned(),
+            before: before.get(place).map(|value| shown_value(place, value)),
+            after: after.get(place).map(|value| shown_value(place, value)),
         })
         .collect()
 }
 
 /// All values of a text by their places; what has a name is found by it.
-fn values(text: &str) -> BTreeMap<String, String> {
+fn values(text: &str) -> BTreeMap<String, toml::Value> {
     let mut values = BTreeMap::new();
     if let Ok(table) = toml::from_str::<toml::Table>(text) {
         flatten("", &toml::Value::Table(table), &mut values);
@@ -38,7 +40,7 @@ fn values(text: &str) -> BTreeMap<String, String> {
     values
 }
 
-fn flatten(place: &str, value: &toml::Value, values: &mut BTreeMap<String, String>) {
+fn flatten(place: &str, value: &toml::Value, values: &mut BTreeMap<String, toml::Value>) {
     let below = |key: &str| if place.is_empty() { key.to_owned() } else { format!("{place}.{key}") };
     match value {
         toml::Value::Table(table) => {
@@ -51,7 +53,7 @@ fn flatten(place: &str, value: &toml::Value, values: &mut BTreeMap<String, Strin
             }
         }
         value => {
-            values.insert(place.to_owned(), value.to_string());
+            values.insert(place.to_owned(), value.clone());
         }
     }
 }
@@ -59,6 +61,26 @@ fn flatten(place: &str, value: &toml::Value, values: &mut BTreeMap<String, Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn passwords_are_hidden_when_they_come_change_and_go() {
+        let with = |secret: &str| {
+            format!(
+                "[[resource]]\nname = 'keys'\nparameters = {{ password = '/{secret}', key_file = '/etc/key', port = 81, \
+                 url = 'pg://app:{secret}@db', environment = ['API_TOKEN={secret}'], command = ['/bin/db', '--password', '{secret}'] }}"
+            )
+        };
+        for (before, after) in [
+            (String::new(), with("made-up-1")),
+            (with("made-up-1"), with("made-up-2")),
+            (with("made-up-2"), String::new()),
+        ] {
+            let lines = format!("{:?}", differences(&before, &after));
+            assert!(!lines.contains("made-up") && lines.contains("parameters.password"), "{lines}");
+        }
+        let added = format!("{:?}", differences("", &with("made-up-1")));
+        assert!(["/etc/key", "81", "/bin/db"].iter().all(|shown| added.contains(shown)), "{added}");
+    }
 
     #[test]
     fn a_difference_is_found_by_name_and_not_by_place() {

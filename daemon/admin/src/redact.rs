@@ -44,11 +44,17 @@ const HARMLESS: [&str; 20] = [
 const SECRET_WORDS: [&str; 8] = ["pass", "secret", "token", "key", "community", "credential", "auth", "pw"];
 /// Replacing shorter secrets would garble the text.
 const SECRET_BYTES_MIN: usize = 3;
+/// The same for a value whose name does not tell that it is a secret.
+const VALUE_BYTES_MIN: usize = 6;
 
 /// Learns the secrets of configurations, and removes them from texts.
 #[derive(Clone, Debug, Default)]
 pub struct Redactor {
     secrets: BTreeSet<String>,
+    /// The other values that are hidden in configurations.
+    values: BTreeSet<String>,
+    /// The values that are shown there, such as names. Hiding one elsewhere would hide nothing.
+    shown: BTreeSet<String>,
     /// Keep the values that placement and fencing depend on, because commands plan with the result.
     keeps_policy: bool,
 }
@@ -69,6 +75,38 @@ pub fn passwords_in(name: &str, value: &str) -> Vec<String> {
     let lacks_scheme: bool = name.to_lowercase().ends_with("_proxy") && !value.contains("://");
     let text: String = if lacks_scheme { format!("http://{value}") } else { value.to_owned() };
     passwords(&text).into_iter().map(|range| text[range].to_owned()).collect()
+}
+
+/// A value for the lines of a change, which end up in terminals and in the logs of configuration management. `place` is as in
+/// `resource.db.parameters.password`.
+pub fn shown_value(place: &str, value: &Value) -> String {
+    let mut keys = place.split('.').skip_while(|key| !FREE_FORM.contains(key));
+    let is_secret = keys.any(|key| key == "recipients" || is_secret_name(key));
+    // The name of a key file is no secret, but a password may begin with a slash too.
+    let last_key: String = place.rsplit('.').next().unwrap_or_default().to_lowercase();
+    let is_file = plain_text(value).starts_with('/')
+        && ["file", "path", "script", "dir"].iter().any(|word| last_key.contains(word));
+    if is_secret && !is_switch(&plain_text(value)) && !is_file {
+        return Value::from(HIDDEN).to_string();
+    }
+    let mut redactor = Redactor::default();
+    let name: &str = place.rsplit('.').next().filter(|_| !is_secret).unwrap_or_default();
+    redactor.hide(name, &mut value.clone(), place.split('.').any(|key| FREE_FORM.contains(&key)), false);
+    redactor.values.clear();
+    let mut shown = value.clone();
+    match &mut shown {
+        Value::Array(items) => items.iter_mut().for_each(|item| redactor.hide_in_string(item)),
+        item => redactor.hide_in_string(item),
+    }
+    shown.to_string()
+}
+
+fn plain_text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn is_switch(text: &str) -> bool {
+    matches!(text.to_lowercase().as_str(), "true" | "false" | "yes" | "off" | "none" | "null")
 }
 
 /// The node configuration has no secrets in its values. It is not parsed, because a broken one belongs in a report too.
@@ -119,16 +157,17 @@ impl Redactor {
                 self.hide_passwords(value)
             }
             _ => {
-                let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+                let text = plain_text(value);
                 self.secrets.extend(passwords_in(name, &text));
                 // Options in one string. The first word would be a program, and is skipped.
                 let words: Vec<&str> = std::iter::once("").chain(text.split_whitespace()).collect();
                 self.secrets.extend(secret_arguments(&words).map(str::to_owned));
-                let is_switch = matches!(
-                    text.to_lowercase().as_str(),
-                    "true" | "false" | "yes" | "off" | "none" | "null"
-                );
-                self.secrets.extend((is_secret && !is_switch).then_some(text));
+                // A program may print any value, or the value of any variable or option, and its name need not tell.
+                let assigned: &str = text.split_once('=').map_or("", |(_, assigned)| assigned);
+                let may_be_secret = |it: &&str| it.len() >= VALUE_BYTES_MIN && !it.starts_with(['/', '-']);
+                self.values
+                    .extend([text.as_str(), assigned].into_iter().filter(may_be_secret).map(str::to_owned));
+                self.secrets.extend((is_secret && !is_switch(&text)).then_some(text));
                 *value = Value::from(HIDDEN);
             }
         }
@@ -139,12 +178,19 @@ impl Redactor {
         match value {
             Value::String(text) => {
                 self.learn(text);
+                self.shown.insert(text.clone());
                 // Without the learnt secrets: a weak one may be part of a name.
                 *text = Self::default().text(text);
             }
             Value::Array(values) => values.iter_mut().for_each(|value| self.hide_passwords(value)),
             Value::Table(table) => table.iter_mut().for_each(|(_, value)| self.hide_passwords(value)),
             _ => {}
+        }
+    }
+
+    fn hide_in_string(&self, value: &mut Value) {
+        if let Value::String(text) = value {
+            *text = self.text(text);
         }
     }
 
@@ -157,10 +203,17 @@ impl Redactor {
     pub fn text(&self, text: &str) -> String {
         let mut secrets: Vec<&String> =
             self.secrets.iter().filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect();
+        secrets.extend(self.values.difference(&self.shown));
         // One secret may contain another.
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         let mut text = text.to_owned();
         for secret in secrets {
+            // Most values need no quoting, and a configuration may have thousands.
+            if !text.contains(secret.as_str())
+                && secret.bytes().all(|it| it.is_ascii_graphic() && !b"\"'\\".contains(&it))
+            {
+                continue;
+            }
             for quoted in [
                 serde_json::Value::from(secret.as_str()).to_string(),
                 format!("{secret:?}"),
