@@ -28,6 +28,7 @@ use super::device_turns::{DeviceTurns, DeviceUse};
 use super::disk_watch::DiskWatch;
 use super::failures::{Failures, cut};
 use super::orders::agent_of;
+use super::resource_watch::ResourceWatch;
 use super::scripts::{ScriptNotice, ping_notices, track_notices};
 
 const MS: u64 = 1_000_000;
@@ -135,6 +136,7 @@ pub struct HealthWork {
 pub struct Health {
     build: Option<NodeBuild>,
     own: Failures,
+    resources: ResourceWatch,
     own_checks: NodeChecks,
     checks: BTreeMap<u8, NodeChecks>,
     own_full_disks: Vec<String>,
@@ -318,7 +320,8 @@ impl Health {
     }
 
     /// Takes what a service's supervisor reports.
-    pub fn supervised(&mut self, report: &Report, wall_ms: u64) {
+    pub fn supervised(&mut self, report: &Report, now_ns: u64, wall_ms: u64) {
+        self.resources.take_report(report, now_ns);
         self.is_changed |= self.own.supervised(report, wall_ms);
         if let Report::Died { resource, why, again_in: Some(_), .. } = report {
             let restarts: &mut Vec<ServiceRestarts> = &mut self.own_checks.restarts;
@@ -346,6 +349,9 @@ impl Health {
             self.own_faults.disk_error = error.map(str::to_owned);
             self.is_changed = true;
         }
+        let faults = self.resources.faults(now_ns);
+        self.is_changed |= faults != self.own_faults.resources;
+        self.own_faults.resources = faults;
         let attributes = controller.machine().member().attributes();
         let pings =
             controller.desired().into_iter().flat_map(|desired| &desired.reaches).map(|reach| &reach.name);
@@ -471,6 +477,7 @@ impl Health {
         let Some(desired) = controller.desired().filter(|_| !controller.is_witness()) else {
             return HealthWork::default();
         };
+        self.resources.forget(|name| controller.machine().member().definition(name).is_none());
         self.own_checks.tracks.retain(|name, _| desired.tracks.iter().any(|it| it.name == *name));
         let nodes = controller.machine().member().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
         let own = controller.nodes().names.get(&controller.nodes().own).map_or("", String::as_str);
@@ -540,6 +547,7 @@ impl Health {
         let is_absent = act.task == Task::Probe && outcome.code == Code::NotRunning;
         if outcome.code == Code::Success && act.task == Task::Stop {
             self.own.forget_evidence(&outcome.resource);
+            self.resources.stopped(&outcome.resource);
             if let Some(position) =
                 self.own_checks.restarts.iter().position(|known| known.resource == outcome.resource)
             {
@@ -562,6 +570,11 @@ impl Health {
     /// Takes an event of the journal. A node of an older release sends no report, so this is all that is known of its failures.
     /// Returns the exit code of a failure on this node.
     pub fn note_told(&mut self, told: &Told, controller: &Controller, time_ms: u64) -> Option<i32> {
+        if let Told::Cleaned { resource, slot } = told
+            && slot.is_none_or(|slot| slot == controller.nodes().own)
+        {
+            self.resources.forget(|name| resource.as_ref().is_none_or(|cleaned| cleaned == name));
+        }
         let Told::Failed { slot, key, task, reason } = told else { return None };
         let resource = key.name();
         // Any news of a failed resource repeats the event, without a reason.

@@ -26,6 +26,7 @@ mod outlet_tests;
 pub mod released_status;
 pub mod report;
 pub mod requests;
+mod resource_watch;
 pub mod ring_port_watch;
 pub mod scripts;
 pub mod stall_watch;

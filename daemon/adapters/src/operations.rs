@@ -54,6 +54,9 @@ pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<Opera
         Operation::RestartInstance { name, node } => {
             AdminRequest::RestartInstance(name, controller.nodes().name(slot_of(&node, controller)?))
         }
+        Operation::Move { name, node, promoted } => {
+            AdminRequest::Move { name, node: controller.nodes().name(slot_of(&node, controller)?), promoted }
+        }
         Operation::Refresh { name, node } => {
             AdminRequest::Refresh(name, node.map(|it| slot_of(&it, controller)).transpose()?)
         }
@@ -142,6 +145,10 @@ pub fn report(operation: AdminOperation, name: impl Fn(u8) -> String) -> Operati
         OperationName::Silence(node) => {
             report.instance_node = Some(node);
             OperationKind::Benchmark
+        }
+        OperationName::Move(resource, node) => {
+            (report.resource, report.instance_node) = (Some(resource), Some(node));
+            OperationKind::Move
         }
         OperationName::Refresh => OperationKind::Refresh,
         OperationName::RestartResource(resource, node) => {
@@ -343,6 +350,9 @@ fn failure(reason: FailureReason) -> Wording {
         ),
         FailureReason::NotStarted => {
             (Cause::NotStarted, "it has not started again", "see `ringbeat resources`")
+        }
+        FailureReason::NotMoved => {
+            (Cause::NotStarted, "it does not run on that node", "see `ringbeat explain`")
         }
         FailureReason::TestFailed => {
             (Cause::NotStarted, "the node has failed the test", "see `ringbeat events`")

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ringbeat_agents::{Action, Agent, Backoff, Care, Check, Every, Limit, Order, REACH_MAX, Role, Service};
-use ringbeat_core::failover::Act;
+use ringbeat_core::failover::{Act, Timeout};
 use ringbeat_core::node::controller::{DeathPolicy, DeviceAction, DeviceOrder, timeout_ms_of};
 use ringbeat_core::policy::desired::{self, Fence, Kind, REACH_ADDRESSES_MAX, Reach, Resource, Value};
 use ringbeat_core::policy::plan::Task;
@@ -67,6 +67,9 @@ pub fn order_of(act: &Act, descriptions: &Descriptions) -> Result<Order, String>
         is_gated: act.fence == Fence::Lease,
         begin_by_ns: None,
         is_managed: resource.meta.is_managed != Some(false) && resource.meta.maintenance != Some(true),
+        takes_advice: matches!(act.timeout, Timeout::Default(_)),
+        is_watched: resource.meta.has_default_monitor(),
+        moves_after_repeats: DeathPolicy::of(resource) == DeathPolicy::Restart,
         accepts_hung: !resource
             .operations
             .iter()
@@ -170,7 +173,11 @@ fn service_of(resource: &Resource) -> Result<Service, String> {
             "check_interval_ms" => service.check_interval = Duration::from_millis(number()?),
             "check_patience_ms" => service.check_patience = Duration::from_millis(number()?),
             "stop_signal" => service.stop_signal = signal(&text()?)?,
-            "stop_patience_ms" => service.stop_patience = Duration::from_millis(number()?),
+            "stop_patience_ms" => {
+                service.stop_patience = Duration::from_millis(number()?);
+                service.planned_stop_patience = service.stop_patience;
+            }
+            "runtime_directory" => service.runtime_directories = runtime_directories(value)?,
             _ => match LIMITS.iter().find(|(limit, _)| limit == name) {
                 Some((_, limit)) => drop(service.limits.insert(*limit, number()?)),
                 None => return Err(format!("a service has no parameter {name:?}")),
@@ -197,6 +204,18 @@ pub fn care_of(resource: &Resource) -> Care {
         DeathPolicy::Count | DeathPolicy::OnFail => Care::Tell,
         DeathPolicy::RestartForever => Care::Restart(Backoff { attempts: None, ..Backoff::default() }),
         DeathPolicy::Restart => Care::Restart(Backoff::default()),
+    }
+}
+
+/// Names only, because a parent that the service's user owns could be replaced with a link.
+fn runtime_directories(value: &Value) -> Result<Vec<String>, String> {
+    let is_name =
+        |name: &str| !["", ".", "..", "ringbeat"].contains(&name) && !name.contains(['/', ':', '\0']);
+    match value.list().iter().find(|name| !is_name(name)) {
+        Some(name) => Err(format!(
+            "runtime_directory: {name:?} is not the name of a directory of its own in /run; for /run/shop write \"shop\""
+        )),
+        None => Ok(value.list().to_vec()),
     }
 }
 
@@ -324,6 +343,7 @@ mod tests {
             check_patience: Duration::from_secs(3),
             stop_signal: 2,
             stop_patience: Duration::from_millis(250),
+            planned_stop_patience: Duration::from_millis(250),
             limits: BTreeMap::from([(Limit::OpenFiles, 1024)]),
             ..Service::new(["/usr/bin/web", "--port", "80"].map(str::to_owned).to_vec())
         };
@@ -435,7 +455,7 @@ mod tests {
             key: Key::of("web"),
             role: desired::Role::Started,
             resource: Arc::new(resource(&text)),
-            timeout_ms: 20_000,
+            timeout: Timeout::Configured(20_000),
             depth: 0,
             meta: BTreeMap::new(),
             fence: Fence::Lease,

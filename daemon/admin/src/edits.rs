@@ -13,7 +13,7 @@ use toml_edit::{Array, TableLike, Value};
 
 use crate::draft::{Draft, set, unset};
 use crate::error::EditError;
-use crate::settings::{Attribute, Operation, Setting, plain};
+use crate::settings::{Attribute, Operation, Setting, collect_repeats, plain};
 
 pub use operations::{remove_operation, set_operation};
 
@@ -72,7 +72,7 @@ pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
         let command: Array = fresh.command.iter().map(String::as_str).collect();
         set(entry, &["parameters", "command"], command.into());
     }
-    write_settings(entry, fresh.settings);
+    write_settings(entry, fresh.settings)?;
     if !fresh.operations.is_empty() {
         let operations: Array = fresh.operations.iter().map(Operation::without_removals).collect();
         set(entry, &["operations"], operations.into());
@@ -125,14 +125,16 @@ pub fn configure(draft: &mut Draft, name: &str, settings: &[Setting]) -> Result<
             help: format!("for a meta attribute write meta.{key}=VALUE; for a parameter name the resource"),
         });
     }
-    write_settings(owner(draft, name)?, settings);
+    write_settings(owner(draft, name)?, settings)?;
     write_clone_settings(draft, name, settings)
 }
 
-fn write_settings(entry: &mut dyn TableLike, settings: &[Setting]) {
-    for setting in settings.iter().filter(|setting| setting.table != "clone") {
+fn write_settings(entry: &mut dyn TableLike, settings: &[Setting]) -> Result<(), EditError> {
+    let is_built_in = matches!(entry.get("kind").and_then(|kind| kind.as_str()), Some("address" | "service"));
+    for setting in collect_repeats(settings, is_built_in)?.iter().filter(|setting| setting.table != "clone") {
         write_value(entry, &[setting.table, &setting.key], setting);
     }
+    Ok(())
 }
 
 fn write_value(entry: &mut dyn TableLike, place: &[&str], setting: &Setting) {
@@ -306,8 +308,12 @@ mod tests {
     use std::fmt::Write;
 
     use super::*;
-    use crate::marks::{Wish, ban, clear, move_to};
+    use crate::marks::{Wish, ban, clear};
     use crate::span::Span;
+
+    fn move_to(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Result<(), EditError> {
+        crate::marks::move_to(draft, ground, wish, ringbeat_core::policy::score::Score::INFINITY)
+    }
 
     const BEFORE: &str = r#"# The shop. Ask ann before you change it.
 

@@ -2,7 +2,8 @@
 //!
 //! Deliberately not here: constraints with other names; `clear` leaves them alone.
 
-use ringbeat_core::policy::desired::{Desired, Moment, NAME_BYTES_MAX};
+use ringbeat_core::policy::desired::{Desired, Location, Moment, NAME_BYTES_MAX};
+use ringbeat_core::policy::score::Score;
 use toml_edit::Value;
 
 use crate::draft::Draft;
@@ -32,16 +33,36 @@ pub struct Wish<'a> {
     pub promoted: bool,
 }
 
-/// Has it run on a node, whatever else speaks for others.
-pub fn move_to(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Result<(), EditError> {
-    owner(draft, wish.resource)?;
-    let bans = marks(&ground.desired, wish.resource)
-        .filter(|(name, node)| name.starts_with(MOVE) || *node == Some(wish.node) && name.starts_with(BAN));
-    bans.for_each(|(name, _)| {
-        draft.remove("location", name);
-    });
-    add_mark(draft, ground, wish, &format!("{MOVE}{}", wish.resource), "INFINITY");
+/// Gives it a score for a node.
+pub fn move_to(draft: &mut Draft, ground: &Ground, wish: Wish<'_>, score: Score) -> Result<(), EditError> {
+    clear_for_move(draft, ground, wish.resource, wish.node)?;
+    add_mark(draft, ground, wish, &format!("{MOVE}{}", wish.resource), &score.to_string());
     Ok(())
+}
+
+/// Takes back an earlier move, and a ban from the target of the next.
+pub fn clear_for_move(
+    draft: &mut Draft,
+    ground: &Ground,
+    resource: &str,
+    target: &str,
+) -> Result<(), EditError> {
+    owner(draft, resource)?;
+    for location in ground.desired.locations.iter().filter(|it| opposes_move(it, resource, Some(target))) {
+        draft.remove("location", &location.name);
+    }
+    Ok(())
+}
+
+/// The same in a parsed configuration, also if the target is not known yet.
+pub fn forget_move(desired: &mut Desired, resource: &str, target: Option<&str>) {
+    desired.locations.retain(|location| !opposes_move(location, resource, target));
+}
+
+fn opposes_move(location: &Location, resource: &str, target: Option<&str>) -> bool {
+    let bans_target =
+        location.name.starts_with(BAN) && target.is_some() && location.node.as_deref() == target;
+    location.resource == resource && (location.name.starts_with(MOVE) || bans_target)
 }
 
 /// Keeps it from a node.
@@ -79,7 +100,7 @@ fn add_mark(draft: &mut Draft, ground: &Ground, wish: Wish<'_>, name: &str, scor
         ("name", name.into()),
         ("resource", wish.resource.into()),
         ("node", wish.node.into()),
-        ("score", score.into()),
+        ("score", crate::edits::score(score)),
     ];
     if wish.promoted {
         values.push(("role", "promoted".into()));

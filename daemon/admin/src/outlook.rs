@@ -2,7 +2,8 @@
 //!
 //! The planner of the daemon answers, from what is true now. Deliberately not here: probes, monitors and notices.
 
-use ringbeat_core::policy::desired::{Desired, Role};
+use ringbeat_core::node::admin::rehearse;
+use ringbeat_core::policy::desired::{Desired, OperationPhase, Role, StoredOperation};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::plan::{Step, Task};
 use ringbeat_core::policy::scene::settle;
@@ -65,18 +66,31 @@ impl Outlook {
 }
 
 impl Outlook {
-    /// Turns the preview of disabling a resource into that of restarting it. The planner may choose other nodes for the starts.
-    pub fn start_again(&mut self) {
-        let undo = |step: &Deed| {
-            let (_, task) =
-                [("stop", "start"), ("demote", "promote")].into_iter().find(|it| it.0 == step.task)?;
-            Some(Deed { task: task.to_owned(), reason: "restart".to_owned(), ..step.clone() })
-        };
-        let again: Vec<Deed> = self.steps.iter().rev().filter_map(undo).collect();
-        self.steps.extend(again);
-        self.stranded.clear();
+    /// For an operation that passes through these phases.
+    pub fn of_operation(
+        operation: &StoredOperation,
+        phases: &[OperationPhase],
+        desired: &Desired,
+        status: &Status,
+    ) -> Self {
+        let (plans, _) = rehearse(operation, phases, desired, status);
+        let steps = plans.iter().flat_map(|plan| &plan.steps).filter(|step| is_felt(step.task));
+        Self { steps: steps.map(Deed::of).collect(), stranded: Vec::new() }
+    }
+
+    /// The primaries that are demoted, and that their agent will not start again. Each with its node.
+    pub fn final_demotions<'a>(&'a self, desired: &'a Desired) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.steps.iter().filter(|step| step.task == Task::Demote.to_string()).filter_map(|step| {
+            let name: &str = step.resource.as_deref()?.split(':').next()?;
+            let resource = desired.resources.iter().find(|it| it.name == name)?;
+            desired.whole(resource).is_demotion_final().then_some((name, step.node.as_str()))
+        })
     }
 }
+
+/// What a demotion costs if [`Resource::is_demotion_final`](ringbeat_core::policy::desired::Resource::is_demotion_final).
+pub const FINAL_DEMOTION: &str =
+    "its agent cannot take a former primary back, so that one then needs a new copy of the data";
 
 impl Deed {
     /// As in `stop web on n1`.

@@ -91,7 +91,7 @@ fn keep_handler_bans(before: &str, after: &str) -> Result<Option<String>, Invali
     Ok(Some(draft.text()))
 }
 
-fn remark(what: String, hint: String) -> Remark {
+pub(crate) fn remark(what: String, hint: String) -> Remark {
     Remark { what, hint, nodes: vec!["all nodes".to_owned()], ..Remark::default() }
 }
 

@@ -1,11 +1,13 @@
 //! `KEY=VALUE` and operations on the command line, as they are written into the desired state.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use ringbeat_config::lenient::{field_named, fields_of, variant_named};
 use ringbeat_core::policy::desired::{self, Meta, Role};
-use toml_edit::{InlineTable, Value};
+use toml_edit::{Array, InlineTable, Value};
 
+use crate::error::EditError;
 use crate::span::Span;
 
 /// A value of a resource. Without a word before the key it is a parameter, which agents get as text.
@@ -61,6 +63,51 @@ impl Setting {
         let text = self.value.as_ref()?;
         Some(if self.table == "parameters" { parameter(text) } else { plain(text) })
     }
+}
+
+/// The parameters of the built-in kinds that are lists of independent values.
+const LIST_PARAMETERS: [&str; 5] = ["environment", "runtime_directory", "check_status", "routes", "rules"];
+
+/// Makes one list of the values of a repeated list parameter. Only the built-in kinds have those.
+///
+/// # Errors
+/// Any other key is given twice.
+pub fn collect_repeats(settings: &[Setting], is_built_in: bool) -> Result<Vec<Setting>, EditError> {
+    let mut collected: Vec<Setting> = Vec::new();
+    for setting in settings {
+        let Some(first) =
+            collected.iter_mut().find(|it| (it.table, &it.key) == (setting.table, &setting.key))
+        else {
+            collected.push(setting.clone());
+            continue;
+        };
+        let is_list =
+            is_built_in && setting.table == "parameters" && LIST_PARAMETERS.contains(&setting.key.as_str());
+        let values = first
+            .as_toml()
+            .zip(setting.as_toml())
+            .filter(|_| is_list)
+            .ok_or_else(|| repeated(&setting.key))?;
+        let items = <[Value; 2]>::from(values).into_iter().flat_map(|value| match value {
+            Value::Array(items) => items.into_iter().collect(),
+            value => vec![value],
+        });
+        let mut list: Array = items.collect();
+        list.fmt();
+        first.value = Some(list.to_string());
+    }
+    Ok(collected)
+}
+
+/// # Errors
+/// A name is given twice, so one of its values would be lost.
+pub fn refuse_repeats<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), EditError> {
+    let mut seen = BTreeSet::new();
+    names.into_iter().find(|name| !seen.insert(*name)).map_or(Ok(()), |name| Err(repeated(name)))
+}
+
+fn repeated(key: &str) -> EditError {
+    EditError::Refused { what: format!("`{key}` is given twice"), help: "give it once".to_owned() }
 }
 
 /// An attribute of a node: `NAME=VALUE`, or `NAME=` to take it away.
@@ -158,6 +205,27 @@ pub(crate) fn parameter(text: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_repeated_key_is_collected_or_refused() {
+        let collected = |words: &[&str], is_built_in| {
+            let settings: Vec<Setting> = words.iter().map(|word| word.parse().expect("valid")).collect();
+            collect_repeats(&settings, is_built_in)
+                .ok()
+                .map(|all| all[0].as_toml().expect("valid").to_string())
+        };
+        let list =
+            collected(&["environment=A=1", "user=www", "environment=['B=2']", "environment=C=3"], true);
+        assert_eq!(list.expect("valid"), r#"["A=1", 'B=2', "C=3"]"#);
+        assert_eq!(collected(&["environment=A=1", "environment=B=2"], false), None);
+        for words in [
+            ["user=a", "user=b"],
+            ["environment=A=1", "environment="],
+            ["meta.priority=1", "meta.priority=2"],
+        ] {
+            assert_eq!(collected(&words, true), None, "{words:?}");
+        }
+    }
 
     #[test]
     fn settings_are_written_as_what_they_are() {

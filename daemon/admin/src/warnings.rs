@@ -1,6 +1,6 @@
 //! Warnings about a cluster configuration that is valid, but unlikely to work as intended.
 
-use ringbeat_core::policy::desired::{Action, Desired, Fence, Location, Resource, Role};
+use ringbeat_core::policy::desired::{Desired, Fence, Location, Resource, Role};
 
 use crate::edits::effective;
 use crate::inspection::Remark;
@@ -76,11 +76,8 @@ fn outweighed_ping(desired: &Desired, location: &Location) -> Option<Remark> {
     let reach = desired.reaches.iter().find(|it| it.name == *name && location.role.is_none())?;
     let highest: i64 = i64::from(reach.multiplier) * i64::try_from(reach.addresses.len()).ok()?;
     let members = desired.primitives_of(&location.resource);
-    let stickiness: i64 = members
-        .iter()
-        .filter_map(|it| effective(desired, it).resource_stickiness)
-        .map(|it| i64::from(it.value()))
-        .sum();
+    let stickiness: i64 =
+        members.iter().map(|it| effective(desired, it).stickiness()).map(|it| i64::from(it.value())).sum();
     let is_used = |it: &&Location| {
         it.resource == location.resource
             && it.rule.as_ref().is_some_and(|rule| rule.score_attribute.is_none())
@@ -104,11 +101,10 @@ pub fn warnings(desired: &Desired) -> Vec<Remark> {
         let members = group.map_or(std::slice::from_ref(&clone.of), |group| &group.members);
         for resource in desired.resources.iter().filter(|resource| members.contains(&resource.name)) {
             let whole = desired.whole(resource);
-            let is_monitored = |role: Role| {
-                let mut monitors =
-                    whole.operations.iter().filter(|it| it.action == Action::Monitor && it.interval_ms != 0);
-                monitors.any(|it| it.role.is_none_or(|of| of == role || of == Role::Started))
-            };
+            if effective(desired, &resource.name).has_default_monitor() {
+                continue;
+            }
+            let is_monitored = |role: Role| whole.operations.iter().any(|it| it.watches(role));
             let missing = match (is_monitored(Role::Promoted), is_monitored(Role::Unpromoted)) {
                 (true, true) => continue,
                 (false, true) => " for the promoted role",

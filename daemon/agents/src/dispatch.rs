@@ -1,25 +1,30 @@
 //! Orders, each to its resource's lane: one after the other there, beside each other everywhere else.
 
+mod defaults;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::rc::Rc;
+use std::time::Duration;
 
 use ringbeat_mailbox::Mailbox;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::timeout;
 
+use crate::advice::AgentAdvice;
 use crate::agent::attributes::ToolCalls;
 use crate::agent::secrets::Secrets;
-use crate::agent::systemd::UnitDeaths;
+use crate::agent::systemd::{UnitDeaths, UnitTimeouts};
 use crate::agent::{self, Call, Refusal};
 use crate::cgroup::Cgroup;
 use crate::crashed::CrashRecord;
+use crate::deaths::RecentDeaths;
 use crate::home::{Home, MONITOR_END};
 use crate::leased_agent::LeasedAgent;
 use crate::leased_unit::LeasedUnit;
 use crate::metadata::Metadata;
-use crate::order::{Action, Agent, Code, Order, Outcome, RESOURCE_NAME_MAX};
+use crate::order::{Action, Agent, Code, Order, Outcome, RESOURCE_NAME_MAX, Report};
 use crate::process::Exit;
 use crate::repeat::repeat;
 use crate::run::{End, run};
@@ -30,6 +35,8 @@ use crate::{Care, Service, Settings};
 
 /// Orders that wait or run; more are refused at once.
 const ORDERS_MAX: usize = 4096;
+/// The part of a stop's timeout that is left for SIGKILL, unless that is more than half.
+const KILL_RESERVE: Duration = Duration::from_secs(10);
 
 pub(crate) enum Message {
     Order(Box<Order>),
@@ -47,6 +54,7 @@ pub(crate) struct Desk {
     pub(crate) teller: Rc<Teller>,
     known: RefCell<Known>,
     tool_calls: ToolCalls,
+    advice: AgentAdvice,
     environment: RefCell<BTreeMap<String, String>>,
     /// Places for programs.
     places: Semaphore,
@@ -78,6 +86,9 @@ pub(crate) struct Lane {
     leased_agent: LeasedAgent,
     /// Of a systemd unit.
     deaths: Cell<Option<UnitDeaths>>,
+    recent_deaths: RefCell<RecentDeaths>,
+    is_unit_restarted: Cell<bool>,
+    unit_timeouts: Cell<Option<UnitTimeouts>>,
     /// The systemd unit that was given a drop-in.
     ordered_unit: Cell<Option<String>>,
     /// The systemd unit that was last started or checked under the lease.
@@ -130,6 +141,7 @@ pub(crate) async fn dispatch(
         teller: Rc::new(teller),
         known: RefCell::new(known),
         tool_calls: ToolCalls::default(),
+        advice: AgentAdvice::default(),
         environment: RefCell::default(),
         places: Semaphore::new(places),
         places_of_monitors: Semaphore::new(places.div_ceil(2)),
@@ -199,7 +211,15 @@ impl Desk {
             lane.interrupting.send_modify(|count| *count -= interrupts);
             lane.ordered.send_modify(|count| *count -= 1);
             desk.open.borrow_mut().remove(&order.id);
+            let has_stopped: bool = order.action == Action::Stop && outcome.code == Code::Success;
             desk.teller.outcome(outcome);
+            // At once, or a start that follows the stop could pass unseen.
+            let verify = async {
+                if has_stopped {
+                    Box::pin(desk.verify_stop(&lane, &order)).await;
+                }
+            };
+            tokio::join!(verify, Box::pin(desk.disable_at_boot(&order)));
         });
     }
 
@@ -250,6 +270,9 @@ impl Desk {
                 is_new: Cell::new(true),
                 leased_agent: LeasedAgent::default(),
                 deaths: Cell::new(None),
+                recent_deaths: RefCell::default(),
+                is_unit_restarted: Cell::new(false),
+                unit_timeouts: Cell::new(None),
                 ordered_unit: Cell::new(None),
                 leased_unit: Cell::new(None),
                 repeating: RefCell::default(),
@@ -270,9 +293,13 @@ impl Desk {
         if !matches!(order.agent, Agent::Check(_)) && lane.is_new.replace(false) {
             lane.home.end_strays().await;
         }
+        // Boxed, like the other futures that talk to systemd: they are too large for the stack of an unoptimized build.
+        let extended: Option<Order> = Box::pin(self.extended(lane, order)).await;
+        let order: &Order = extended.as_ref().unwrap_or(order);
         if self.is_late(order) {
             return self.cancelled(order);
         }
+        let mut recalled = std::pin::pin!(recalled);
         let mut outcome = match &order.agent {
             Agent::Check(check) => {
                 let mut outcome = Outcome::of(order, (self.settings.clock)());
@@ -280,14 +307,14 @@ impl Desk {
                     seen = check.look(order.timeout) => {
                         (outcome.code, outcome.reason, outcome.reached) = (seen.code, seen.reason, seen.reached);
                     }
-                    () = recalled => outcome.code = Code::Cancelled,
+                    () = &mut recalled => outcome.code = Code::Cancelled,
                 }
                 outcome
             }
-            Agent::Service(service) => self.serve(lane, order, service, recalled).await,
-            Agent::Systemd(unit) => self.run_unit(lane, order, unit, recalled).await,
+            Agent::Service(service) => self.serve(lane, order, service, &mut recalled).await,
+            Agent::Systemd(unit) => Box::pin(self.run_unit(lane, order, unit, &mut recalled)).await,
             Agent::Fence(_) if order.action == Action::OnAgain => {
-                self.end_reboot(lane, order, recalled).await
+                self.end_reboot(lane, order, &mut recalled).await
             }
             _ => {
                 if order.is_gated
@@ -297,7 +324,6 @@ impl Desk {
                     let reason = "the gates on this node's interfaces were not attached in time".to_owned();
                     return Outcome { code: Code::TimedOut, reason, ..self.cancelled(order) };
                 }
-                let mut recalled = std::pin::pin!(recalled);
                 let call = async |order: &Order| self.call(lane, order, &mut recalled).await;
                 let status = || std::fs::read_to_string(self.known.borrow().variable().1).unwrap_or_default();
                 let mut outcome = lane.crash.carry_out(&lane.home, order, status, call).await;
@@ -311,6 +337,7 @@ impl Desk {
                 outcome
             }
         };
+        Box::pin(self.check_ports(lane, order, &mut outcome, recalled)).await;
         outcome.ended_ns = (self.settings.clock)();
         outcome
     }
@@ -342,6 +369,10 @@ impl Desk {
             lane.leased_unit.set(Some(unit.to_owned()));
         }
         let leased = LeasedUnit::new(unit, &self.settings, &lane.home);
+        let deaths_before: Option<UnitDeaths> = lane.deaths.get();
+        // The result of an earlier run stays until the next start.
+        let watches_kill: bool =
+            order.action == Action::Stop && !agent::systemd::has_timed_out(bus, unit).await;
         let done = async {
             leased.before_action(order).await?;
             agent::systemd::act(bus, unit, order.action, order.timeout, &lane.deaths).await
@@ -349,6 +380,18 @@ impl Desk {
         let mut outcome: Outcome = self.finish(order, done, recalled).await;
         leased.after_action(order, &mut outcome, &self.teller).await;
         let is_running: bool = order.action != Action::Stop && outcome.code == Code::Success;
+        let has_died =
+            deaths_before.zip(lane.deaths.get()).is_some_and(|(before, now)| now.count() > before.count());
+        if order.action == Action::Start {
+            lane.recent_deaths.take();
+        } else if is_running && has_died {
+            self.count_unit_death(lane, order);
+        } else if watches_kill
+            && outcome.code == Code::Success
+            && agent::systemd::has_timed_out(bus, unit).await
+        {
+            self.teller.tell(Report::KilledAtStop { resource: order.resource.clone() });
+        }
         // After the start, so that the service does not wait for systemd's reload.
         if is_running && order.is_managed {
             lane.ordered_unit.set(Some(unit.to_owned()));
@@ -409,7 +452,7 @@ impl Desk {
             Some(mut old) => {
                 // Where only the watching has changed, its process is taken over. Any other must not stay.
                 if !old.runs_as(service, order.is_gated) || self.settings.cgroups.is_none() {
-                    let _ = old.stop(order.timeout / 2).await;
+                    let _ = old.stop(service.stop_patience.min(order.timeout / 2)).await;
                 }
                 drop(old);
                 self.keeper(lane, service, order.is_gated).await
@@ -425,7 +468,7 @@ impl Desk {
                     keeper.start(order.timeout).await
                 }
                 Action::Stop => {
-                    let stopped = keeper.stop(order.timeout / 2).await;
+                    let stopped = keeper.stop(order.timeout - KILL_RESERVE.min(order.timeout / 2)).await;
                     // With SIGKILL pending they never run again, and a start here fails until they have ended.
                     if keeper.is_stuck() && order.accepts_hung && order.is_gated && self.ungated().is_none() {
                         tracing::warn!(

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use crate::cgroup::{Cgroup, KILL_PATIENCE, Tree, parent_of, populated};
 use crate::freeze::FreezeWatch;
 use crate::orphans::Orphans;
+use crate::port_watch::PortWatch;
 use crate::run::AT_WORK;
 use crate::service::rivals::CheckRivals;
 
@@ -31,6 +32,7 @@ pub(crate) struct Home {
     pub(crate) orphans: Orphans,
     pub(crate) rivals: CheckRivals,
     pub(crate) freeze: FreezeWatch,
+    pub(crate) ports: PortWatch,
 }
 
 struct Places {
@@ -65,6 +67,7 @@ impl Home {
             orphans,
             rivals: CheckRivals::default(),
             freeze: FreezeWatch::new(tree),
+            ports: PortWatch::default(),
         }
     }
 
@@ -140,6 +143,12 @@ impl Home {
         // The kernel lists a cgroup's processes in the order in which they have joined it.
         let oldest = pids.into_iter().take(SCANNED_MAX);
         oldest.filter(|pid| parent_of(*pid).is_some_and(|parent| !all.contains(&parent))).collect()
+    }
+
+    /// The ids of the cgroups in which a service runs, or an agent has left processes.
+    pub(crate) fn run_ids(&self) -> Vec<u64> {
+        let runs = self.places.iter().flat_map(Places::all).flat_map(|path| Cgroup::children(path));
+        runs.filter(|run| !is_monitor(run)).filter_map(|run| run.id()).collect()
     }
 
     /// The cgroups behind the gate in which an agent has left processes, without those of monitors.

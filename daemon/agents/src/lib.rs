@@ -16,11 +16,13 @@
 //! disk only tells what ran before a boot.
 #![deny(unsafe_code)]
 
+mod advice;
 mod agent;
 mod cgroup;
 mod check;
 mod checksum;
 mod crashed;
+mod deaths;
 mod dispatch;
 mod exit_watch;
 mod foreign;
@@ -35,6 +37,7 @@ pub mod metadata;
 mod order;
 mod orphans;
 pub mod parameters;
+mod port_watch;
 mod process;
 mod reload_signal;
 mod repeat;
@@ -61,6 +64,7 @@ pub use self::agent::shutdown_order::ShutdownOrder;
 pub use self::cgroup::{CgroupError, Former, Tree, path_of as cgroup_path};
 pub use self::check::{Check, REACH_MAX};
 pub use self::checksum::internet_checksum;
+pub use self::deaths::{DEATH_WINDOW, WINDOW_DEATHS_MAX};
 pub use self::foreign::{ForeignDaemon, describe_fence_agent, describe_ocf_agent};
 pub use self::freeze::cgroups::FreezableCgroups;
 pub use self::freeze::{FreezeState, FreezeWatch};

@@ -16,6 +16,8 @@ const V6_ONLY: u16 = 11;
 /// The places of the bound interface and of the cookie in an `inet_diag_msg`.
 const INTERFACE_AT: usize = 40;
 const COOKIE_AT: usize = 44;
+/// The place of `idiag_rqueue`.
+const QUEUE_AT: usize = 56;
 
 /// By resource.
 pub type ServicePorts = BTreeMap<String, BTreeSet<ListenPort>>;
@@ -85,6 +87,8 @@ pub struct ListenSocket {
     pub is_device_bound: bool,
     /// No other socket has it until the next boot.
     pub(crate) cookie: u64,
+    /// Of TCP: the connections that wait to be accepted.
+    pub(crate) queued: u32,
 }
 
 /// All those of one protocol; none if the kernel cannot list them.
@@ -99,6 +103,7 @@ pub fn listen_sockets(is_udp: bool) -> Vec<ListenSocket> {
                 cgroup: cgroup_of(message),
                 is_device_bound: field(message, INTERFACE_AT) != Some([0; 4]),
                 cookie: u64::from_ne_bytes(cookie),
+                queued: field(message, QUEUE_AT).map_or(0, u32::from_ne_bytes),
             });
         }
     });

@@ -41,6 +41,12 @@ pub struct Order {
     pub accepts_hung: bool,
     /// The cluster stops this resource at shutdown, so a running systemd unit gets a [drop-in](crate::ShutdownOrder).
     pub is_managed: bool,
+    /// The timeout is only a default, which the agent's advice or the unit's own timeouts can raise.
+    pub takes_advice: bool,
+    /// The agent is not simply believed: the server's ports are watched, and a stop is verified.
+    pub is_watched: bool,
+    /// A unit that systemd has had to restart too often is reported as unable to run here.
+    pub moves_after_repeats: bool,
 }
 
 impl Order {
@@ -65,6 +71,9 @@ impl Order {
             begin_by_ns: None,
             accepts_hung: false,
             is_managed: false,
+            takes_advice: false,
+            is_watched: false,
+            moves_after_repeats: false,
         }
     }
 }
@@ -171,7 +180,7 @@ pub enum Agent {
     },
     /// A script as in /etc/init.d, by name or path.
     Lsb(String),
-    /// A unit of systemd's, `web` or `web.service`. It must not be enabled.
+    /// A unit of systemd's, `web` or `web.service`.
     Systemd(String),
     /// A look at something from inside this process. It can monitor, and no more.
     Check(Check),
@@ -337,6 +346,32 @@ pub enum Report {
     Killed {
         /// Which.
         resource: String,
+    },
+    /// An order has got the time that its agent advises.
+    Extended {
+        /// Its id.
+        order: u64,
+        /// Its new timeout.
+        timeout: Duration,
+    },
+    /// A service or a unit has not ended in time at its stop, and was killed. It comes before that action's outcome.
+    KilledAtStop {
+        /// Which.
+        resource: String,
+    },
+    /// An agent has been asked for a resource some time after it had stopped it.
+    StopVerified {
+        /// Which.
+        resource: String,
+        /// Its answer.
+        is_running: bool,
+    },
+    /// A unit has died, and systemd has restarted it.
+    UnitRestarted {
+        /// Which.
+        resource: String,
+        /// When that was known.
+        at_ns: u64,
     },
     /// An OCF agent has found its lease-protected resource running outside the gate. It comes before that action's outcome.
     Escaped {

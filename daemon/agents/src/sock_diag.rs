@@ -15,6 +15,16 @@ const CONNECTED: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
 /// Bytes of `inet_diag_sockid` and `inet_diag_msg`.
 const ID: usize = 48;
 const MESSAGE: usize = 72;
+/// The place of `idiag_inode`.
+const INODE_AT: usize = 68;
+/// States of linux/tcp_states.h.
+const ESTABLISHED: u8 = 1;
+const SYN_RECV: u8 = 3;
+const CLOSE_WAIT: u8 = 8;
+/// The bytes of `unix_diag_msg`, `UDIAG_SHOW_PEER` and `UNIX_DIAG_PEER` of linux/unix_diag.h.
+const UNIX_MESSAGE: usize = 16;
+const SHOW_PEER: u32 = 4;
+const UNIX_PEER: u16 = 2;
 /// `INET_DIAG_CGROUP_ID` of linux/inet_diag.h.
 const CGROUP_ID: u16 = 21;
 /// The largest datagram that the kernel makes of a dump.
@@ -94,6 +104,53 @@ pub(crate) fn destroy(socket: Socket) -> io::Result<()> {
     ask(DESTROY, libc::NLM_F_ACK, libc::IPPROTO_TCP, u32::MAX, socket, &[], |_| {})
 }
 
+/// The server's end of a connection on this machine.
+pub(crate) enum ServerEnd {
+    /// Or it is closed, or unknown.
+    Accepted,
+    /// It waits for accept(2).
+    Queued,
+    /// The server wants it only once it has data (`TCP_DEFER_ACCEPT`).
+    Deferred,
+}
+
+pub(crate) fn tcp_server_end(server: SocketAddr, client: SocketAddr) -> ServerEnd {
+    let (server_ip, client_ip) = (server.ip().to_canonical(), client.ip().to_canonical());
+    let octets = |address: IpAddr| match address {
+        IpAddr::V4(it) => [&it.octets()[..], &[0; 12]].concat(),
+        IpAddr::V6(it) => it.octets().to_vec(),
+    };
+    let ports = [server.port().to_be_bytes(), client.port().to_be_bytes()].concat();
+    // Any interface, and no cookie.
+    let id = [ports, octets(server_ip), octets(client_ip), vec![0; 4], vec![0xff; 8]].concat();
+    let family = if server_ip.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 } as u8;
+    let mut end = ServerEnd::Accepted;
+    let socket: Socket = (family, field(&id, 0).unwrap_or([0; ID]));
+    let _ = ask(BY_FAMILY, libc::NLM_F_ACK, libc::IPPROTO_TCP, u32::MAX, socket, &[], |message| {
+        end = match (message.get(1).copied(), field(message, INODE_AT)) {
+            (Some(SYN_RECV), _) => ServerEnd::Deferred,
+            (Some(ESTABLISHED | CLOSE_WAIT), Some([0, 0, 0, 0])) => ServerEnd::Queued,
+            _ => ServerEnd::Accepted,
+        };
+    });
+    end
+}
+
+/// The inode of a unix socket's peer, which is 0 until that is accepted.
+pub(crate) fn unix_peer_inode(inode: u32) -> Option<u32> {
+    // A `unix_diag_req` for all states, without a cookie.
+    let words = [u32::MAX, inode, SHOW_PEER, u32::MAX, u32::MAX].map(u32::to_ne_bytes).concat();
+    let body = [&[libc::AF_UNIX as u8, 0, 0, 0][..], &words].concat();
+    let mut peer: Option<u32> = None;
+    exchange(BY_FAMILY, libc::NLM_F_ACK, body, |message| {
+        // The first attribute behind the `unix_diag_msg`.
+        let is_peer = field(message, UNIX_MESSAGE + 2) == Some(UNIX_PEER.to_ne_bytes());
+        peer = field(message, UNIX_MESSAGE + 4).filter(|_| is_peer).map(u32::from_ne_bytes);
+    })
+    .ok()?;
+    peer
+}
+
 /// One `inet_diag_req_v2`; `take` gets each `inet_diag_msg` of the answer. The kernel answers within the calls.
 fn ask(
     kind: u16,
@@ -102,10 +159,14 @@ fn ask(
     states: u32,
     (family, id): Socket,
     filter: &[u8],
-    mut take: impl FnMut(&[u8]),
+    take: impl FnMut(&[u8]),
 ) -> io::Result<()> {
-    let line = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?;
     let body = [&[family, protocol as u8, 0, 0][..], &states.to_ne_bytes(), &id, filter].concat();
+    exchange(kind, flags, body, take)
+}
+
+fn exchange(kind: u16, flags: i32, body: Vec<u8>, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+    let line = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?;
     let mut header = NetlinkHeader::default();
     (header.message_type, header.flags) = (kind, (libc::NLM_F_REQUEST | flags) as u16);
     let mut request = [vec![0; header.buffer_len()], body].concat();

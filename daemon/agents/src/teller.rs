@@ -28,6 +28,12 @@ impl Teller {
         self.tell(Report::Outcome(outcome));
     }
 
+    /// The last lines of a run need no room.
+    pub(crate) fn tell_last_log(&self, report: Report) {
+        self.logs.fetch_add(1, Ordering::AcqRel);
+        self.tell(report);
+    }
+
     /// Whether there was room for it.
     pub(crate) fn tell_log(&self, report: Report) -> bool {
         let has_room = self.logs.fetch_add(1, Ordering::AcqRel) < LOGS_MAX;

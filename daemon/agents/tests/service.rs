@@ -426,7 +426,7 @@ fn a_stop_is_a_request_first() {
     stand.must("web", Action::Stop, &agent(&service));
     assert_eq!(std::fs::read_to_string(&file).expect("it had time for that"), "bye\n");
     let mut deaf = shell("trap '' TERM; while :; do sleep 1; done");
-    deaf.stop_patience = Duration::from_millis(200);
+    deaf.planned_stop_patience = Duration::from_millis(200);
     stand.must("web", Action::Start, &agent(&deaf));
     std::thread::sleep(Duration::from_millis(100));
     let began = Instant::now();

@@ -81,6 +81,15 @@ pub enum Operation {
         /// The instance's node.
         node: String,
     },
+    /// Moves a resource, group or clone to a node, and leaves no constraint.
+    Move {
+        /// Its name.
+        name: String,
+        /// The target.
+        node: String,
+        /// Only the promoted role moves.
+        promoted: bool,
+    },
     /// Probes resources again, and clears their failures.
     Refresh {
         /// A resource, group or clone; none for all.
@@ -146,6 +155,7 @@ impl OperationReport {
             OperationKind::StopCluster => "cluster stop",
             OperationKind::StartCluster => "cluster start",
             OperationKind::RestartResource => "restart of ",
+            OperationKind::Move => "move of ",
             OperationKind::Refresh => "refresh",
             OperationKind::Recover => "recovery",
             OperationKind::RotateKey => "key rotation",
@@ -181,6 +191,7 @@ pub enum OperationKind {
     Trial,
     Takeover,
     Benchmark,
+    Move,
     /// Of a later release.
     #[default]
     #[serde(other)]

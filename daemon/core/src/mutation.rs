@@ -205,6 +205,14 @@ pub enum Mutation {
     UnarmedCounts,
     /// A resource that fails right after each start is restarted on its node for ever.
     CrashLoopIgnored,
+    /// A resource that fails every few minutes is restarted on its node for ever.
+    RepeatsIgnored,
+    /// A resource that failed starts have left without a node stays down.
+    StartsNotRetried,
+    /// A resource without operations has no monitor.
+    Unmonitored,
+    /// A healthy resource moves to balance the nodes.
+    StickinessZero,
     /// A start that was refused counts as one that may have left something running.
     RefusedStartStopped,
     /// The watchdog is only for what its own node has started.

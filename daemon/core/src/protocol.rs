@@ -12,6 +12,8 @@
 
 /// The first version with administrative operations.
 pub const OPERATIONS: u8 = 8;
+/// The first version in which a move is one of them.
+pub const MOVES: u8 = 9;
 
 /// A span of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +29,8 @@ impl Versions {
     /// numbered copies, and a member can be left to its watchdog. With 4 long changes of the state are packed.
     /// With 5 every member waits out the grace period before it counts a lost node as reset by its watchdog. With 6
     /// the coordinator sends standby plans. With 7 members report when an absent node may last have rejoined. With 8 all
-    /// members follow stored administrative operations, and questions to members are typed.
-    pub const OWN: Self = Self { oldest: 1, newest: 8 };
+    /// members follow stored administrative operations, and questions to members are typed. With 9 they follow moves too.
+    pub const OWN: Self = Self { oldest: 1, newest: 9 };
 
     /// Whether there is a version that both speak.
     pub const fn meet(self, other: Self) -> bool {

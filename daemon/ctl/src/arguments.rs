@@ -321,10 +321,13 @@ pub(crate) enum ConfigVerb {
     /// Replace the cluster configuration with a file.
     ///
     /// The file holds resources, constraints and node settings. Returns when a majority of the nodes has stored the
-    /// change.
+    /// change. A standby, a maintenance, and a disabled or unmanaged resource stay, unless the file sets that key.
     Apply {
         /// The TOML file, or - for standard input.
         file: PathBuf,
+        /// With --check: exit with 5 if the file differs from the cluster configuration.
+        #[arg(long, requires = "check")]
+        exit_code: bool,
         #[command(flatten)]
         manner: Manner,
     },

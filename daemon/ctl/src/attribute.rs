@@ -4,7 +4,7 @@
 
 use clap::{Args, Subcommand};
 use ringbeat_admin::edits;
-use ringbeat_admin::settings::Attribute;
+use ringbeat_admin::settings::{Attribute, refuse_repeats};
 use serde::Serialize;
 
 use crate::cluster::Cluster;
@@ -79,6 +79,7 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&AttributeVerb>) -> Result<
 }
 
 fn change(cluster: Cluster<'_>, attributes: &[Attribute], of: &OfNode) -> Result<Exit, Failure> {
+    refuse_repeats(attributes.iter().map(|it| it.name.as_str()))?;
     let own = cluster.own()?;
     let node = of.node.as_deref().unwrap_or(&own);
     if !of.until_restart {

@@ -52,6 +52,7 @@ mod reference;
 mod reload;
 mod render;
 mod resource;
+mod resource_move;
 mod resource_operations;
 mod resource_reload;
 mod setup;

@@ -41,13 +41,25 @@ pub(crate) trait OperationChannel {
     /// Waits until it has ended or needs a host step, or until the timeout. `show` gets each new reason to wait.
     fn follow(
         &mut self,
+        report: OperationReport,
+        timeout: Duration,
+        show: impl Fn(&str),
+    ) -> Result<OperationReport, Self::Error> {
+        self.follow_until(report, timeout, show, |_| false)
+    }
+
+    /// The same, or until it has come far enough.
+    fn follow_until(
+        &mut self,
         mut report: OperationReport,
         timeout: Duration,
         show: impl Fn(&str),
+        is_far_enough: impl Fn(&OperationReport) -> bool,
     ) -> Result<OperationReport, Self::Error> {
         let (begun, mut answered, mut shown) = (Instant::now(), Instant::now(), report.text.clone());
         while let (OperationState::Waiting, None, Some(id)) = (report.state, &report.next_step, report.id)
             && begun.elapsed() < timeout
+            && !is_far_enough(&report)
         {
             if shown != report.text {
                 shown.clone_from(&report.text);

@@ -76,7 +76,11 @@ pub(crate) fn run(
 
 fn values(desired: &Desired, section: Section) -> Value {
     match section {
-        Section::Defaults => json!(desired.defaults),
+        Section::Defaults => {
+            let mut values = json!(desired.defaults);
+            values["resource_stickiness"] = json!(desired.defaults.stickiness());
+            values
+        }
         Section::Cluster => {
             let mut values = json!(desired.cluster);
             // Its default is not serialized.

@@ -3,7 +3,6 @@
 //! Deliberately not here: templates and sets; those are changed in a file.
 
 use clap::{Args, Subcommand};
-use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::edits::properties::Section;
 use ringbeat_admin::edits::{self, Fresh, Ground};
@@ -11,11 +10,9 @@ use ringbeat_admin::error::EditError;
 use ringbeat_admin::marks::{self, Wish};
 use ringbeat_admin::settings::{Operation, Setting};
 use ringbeat_admin::span::Span;
-use ringbeat_admin::validate;
 use ringbeat_control::FailedAction;
 use serde::Serialize;
 
-use crate::advice;
 use crate::cluster::Cluster;
 use crate::desired::aim::Aim;
 use crate::desired::change::{Change, Manner, Outcome, outcome_text};
@@ -28,6 +25,7 @@ use crate::group::{self, GroupVerb};
 use crate::overview::{Overview, Row, rows};
 use crate::property::{self, PropertyVerb};
 use crate::render;
+use crate::resource_move::{self, MoveOptions};
 use crate::resource_operations::{self, RefreshOptions, RestartOptions};
 use crate::resource_reload::{self, ReloadOptions};
 use crate::table::Screen;
@@ -46,7 +44,7 @@ pub(crate) enum ResourceVerb {
     ///
     /// Example: ringbeat resource add ip address address=10.0.0.9/24
     ///
-    /// Example: ringbeat resource add db ocf:heartbeat:pgsql --op monitor:interval=10s
+    /// Example: ringbeat resource add db ocf:heartbeat:pgsql
     #[command(visible_alias = "create")]
     #[command(override_usage = "ringbeat resource add NAME AGENT [KEY=VALUE]... [-- PROGRAM ARG...]")]
     Add(AddCase),
@@ -65,13 +63,17 @@ pub(crate) enum ResourceVerb {
     Group(GroupVerb),
     /// Show and set the meta attributes that all resources inherit.
     ///
-    /// Example: ringbeat resource defaults set resource-stickiness=1
+    /// Example: ringbeat resource defaults set resource-stickiness=100
     Defaults {
         #[command(subcommand)]
         verb: Option<PropertyVerb>,
     },
-    /// Move a resource to a node, until `clear` or for a duration.
-    Move(PlaceCase),
+    /// Move a resource to another node.
+    ///
+    /// No constraint is left, unless the resource would move back by itself.
+    ///
+    /// Example: ringbeat resource move web --wait
+    Move(MoveOptions),
     /// Ban a resource from a node, until `clear` or for a duration.
     Ban(PlaceCase),
     /// Remove the constraints created by `move` and `ban`.
@@ -151,7 +153,7 @@ pub(crate) struct AddCase {
     /// Add an operation, as in monitor:interval=10s,timeout=20s.
     #[arg(long = "op", value_name = "ACTION:…")]
     operations: Vec<Operation>,
-    /// Do not add the operations and timeouts that the agent advises.
+    /// Watch it only by the monitors of --op; short for meta.default_monitor=false.
     #[arg(long)]
     no_default_ops: bool,
     /// Append it to this group, which is created if necessary.
@@ -218,16 +220,8 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
         Some(ResourceVerb::Set(case)) => set(cluster, case),
         Some(ResourceVerb::Group(verb)) => group::run(cluster, verb),
         Some(ResourceVerb::Defaults { verb }) => property::run(cluster, Section::Defaults, verb.as_ref()),
-        Some(ResourceVerb::Move(case)) => place(
-            cluster,
-            "move",
-            Aim::On { node: &case.node, promoted: case.promoted },
-            case,
-            marks::move_to,
-        ),
-        Some(ResourceVerb::Ban(case)) => {
-            place(cluster, "ban", Aim::Off { node: &case.node, promoted: case.promoted }, case, marks::ban)
-        }
+        Some(ResourceVerb::Move(options)) => resource_move::run(cluster, options),
+        Some(ResourceVerb::Ban(case)) => ban(cluster, case),
         Some(ResourceVerb::Remove(options)) => removal::run(cluster, options),
         Some(ResourceVerb::Clear(case)) => simple("clear", Aim::Configured, case, &marks::clear),
         Some(ResourceVerb::Enable(case)) => simple("enable", Aim::Running, case, &|draft, ground, name| {
@@ -306,10 +300,14 @@ fn show(cluster: &Cluster<'_>, name: &str) -> Result<Exit, Failure> {
 }
 
 fn add(cluster: Cluster<'_>, case: &AddCase) -> Result<Exit, Failure> {
+    let mut settings: Vec<Setting> = with_promotable(&case.settings, case.promotable);
+    let unmonitored =
+        Setting { table: "meta", key: "default_monitor".to_owned(), value: Some("false".to_owned()) };
+    settings.extend((case.no_default_ops && !settings.contains(&unmonitored)).then_some(unmonitored));
     let fresh = Fresh {
         name: &case.name,
         agent: &case.agent,
-        settings: &with_promotable(&case.settings, case.promotable),
+        settings: &settings,
         operations: &case.operations,
         command: &case.command,
         group: case.group.as_deref(),
@@ -317,16 +315,8 @@ fn add(cluster: Cluster<'_>, case: &AddCase) -> Result<Exit, Failure> {
         is_disabled: case.is_disabled,
     };
     let words = format!("resource add {} {}", case.name, case.agent);
-    Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }.edit(|draft, _| {
-        edits::add(draft, fresh)?;
-        // An invalid text is refused later, with its place.
-        let desired = canonicalize(&draft.text())
-            .ok()
-            .and_then(|it| validate::parse(&it.text).ok())
-            .filter(|_| !case.no_default_ops);
-        let mut defaults = desired.iter().flat_map(|it| advice::default_operations(it, &case.name));
-        defaults.try_for_each(|operation| edits::set_operation(draft, &case.name, &operation))
-    })
+    Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }
+        .edit(|draft, _| edits::add(draft, fresh))
 }
 
 fn set(cluster: Cluster<'_>, case: &SetCase) -> Result<Exit, Failure> {
@@ -358,21 +348,17 @@ fn set(cluster: Cluster<'_>, case: &SetCase) -> Result<Exit, Failure> {
 /// `--promotable` is short for `--clone clone.promotable=true`.
 fn with_promotable(settings: &[Setting], promotable: bool) -> Vec<Setting> {
     let setting = Setting { table: "clone", key: "promotable".to_owned(), value: Some("true".to_owned()) };
-    settings.iter().cloned().chain(promotable.then_some(setting)).collect()
+    let is_missing: bool = promotable && !settings.contains(&setting);
+    settings.iter().cloned().chain(is_missing.then_some(setting)).collect()
 }
 
-fn place(
-    cluster: Cluster<'_>,
-    word: &str,
-    aim: Aim<'_>,
-    case: &PlaceCase,
-    edit: fn(&mut Draft, &Ground, Wish<'_>) -> Result<(), EditError>,
-) -> Result<Exit, Failure> {
+fn ban(cluster: Cluster<'_>, case: &PlaceCase) -> Result<Exit, Failure> {
     let wish =
         Wish { resource: &case.name, node: &case.node, lasting: case.lasting, promoted: case.promoted };
-    let words = format!("resource {word} {} {}", case.name, case.node);
+    let words = format!("resource ban {} {}", case.name, case.node);
+    let aim = Aim::Off { node: &case.node, promoted: case.promoted };
     let change = Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] };
-    let exit = change.finish_for(change.commit(|draft, ground| edit(draft, ground, wish))?, aim)?;
+    let exit = change.finish_for(change.commit(|draft, ground| marks::ban(draft, ground, wish))?, aim)?;
     if case.lasting.is_none() && !case.manner.check && cluster.output.is_text() {
         cluster
             .output

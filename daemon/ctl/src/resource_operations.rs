@@ -4,15 +4,17 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use ringbeat_admin::edits;
-use ringbeat_admin::marks::{self, Wish};
+use ringbeat_admin::error::EditError;
+use ringbeat_admin::outlook::{FINAL_DEMOTION, Outlook};
 use ringbeat_admin::span::Span;
 use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationReport, OperationState};
-use ringbeat_core::policy::desired::Role;
+use ringbeat_core::node::admin::plan_restart;
+use ringbeat_core::policy::desired::{OperationKind, OperationPhase, Role, StoredOperation};
 use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::desired::aim::Aim;
-use crate::desired::change::{Change, Manner, Outcome, outcome_text};
+use crate::desired::change::{Applied, Change, Manner, Outcome, outcome_text};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::operation::{self, OperationChannel, accepted};
@@ -85,6 +87,9 @@ pub(crate) fn refresh(
 
 pub(crate) fn restart(mut cluster: Cluster<'_>, case: &RestartOptions) -> Result<Exit, Failure> {
     let (name, desired) = (case.name.as_str(), cluster.desired()?);
+    if desired.primitives_of(name).is_empty() {
+        return Err(EditError::no_such_resource(name, desired.resources.iter().map(|it| &it.name)).into());
+    }
     let before = edits::own_meta(&desired, name).target_role;
     if before.or(edits::inherited(&desired, name).target_role) == Some(Role::Stopped) {
         return Err(Failure::Wish {
@@ -98,22 +103,31 @@ pub(crate) fn restart(mut cluster: Cluster<'_>, case: &RestartOptions) -> Result
     let patience = case.manner.wait.unwrap_or(TIMEOUT);
     let manner = Manner { wait: Some(patience), ..case.manner.clone() };
     let mut change = Change { cluster, manner: &manner, words, about: vec![name.to_owned()] };
-    let dry_run = Manner { check: true, ..manner.clone() };
-    let mut preview = Change { manner: &dry_run, ..change.clone() }.commit(|draft, ground| match &node {
-        Some(node) => marks::ban(
-            draft,
-            ground,
-            Wish {
-                resource: desired.clone_around(name).unwrap_or(name),
-                node,
-                lasting: None,
-                promoted: false,
-            },
-        ),
-        None => edits::enable(draft, ground, name, false),
-    })?;
+    let mut preview = Applied::unchanged();
+    if let Some(status) = &cluster.view()?.status {
+        let kind = OperationKind::RestartResource(name.to_owned());
+        let planned = plan_restart(
+            StoredOperation { node: node.clone(), ..StoredOperation::new(0, kind) },
+            &desired,
+            status,
+        );
+        let phases = [OperationPhase::Stopping, OperationPhase::Starting, OperationPhase::Done];
+        let mut outlook = Outlook::of_operation(&planned, &phases, &desired, status);
+        if let Some((primary, node)) = outlook.final_demotions(&desired).next().filter(|_| !manner.force) {
+            return Err(Failure::Wish {
+                what: format!(
+                    "nothing was changed: this would demote {primary} on {node}, and {FINAL_DEMOTION}"
+                ),
+                help: format!(
+                    "restart each replica with `ringbeat resource restart {primary} NODE`; add --force to include the primary"
+                ),
+            });
+        }
+        // The planner's own reasons would name constraints that only the operation has.
+        outlook.steps.iter_mut().for_each(|step| "restart".clone_into(&mut step.reason));
+        preview.set_outlook(outlook, &desired);
+    }
     change.about.extend(preview.affected());
-    preview.start_again();
     let operation = match node.clone() {
         Some(node) => Operation::RestartInstance { name: name.to_owned(), node },
         None => Operation::RestartResource { name: name.to_owned() },

@@ -47,7 +47,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Stonith { verb } => crate::stonith::run(cluster, verb.as_ref()),
         Verb::Agent { verb } => crate::agent::run(output, verb.as_ref()),
         Verb::Fence(case) => fence::run(&cluster, case),
-        Verb::Config { verb: ConfigVerb::Apply { file, manner } } => desired::apply(cluster, file, manner),
+        Verb::Config { verb: ConfigVerb::Apply { file, manner, exit_code } } => {
+            desired::apply(cluster, file, manner, *exit_code)
+        }
         Verb::Config { verb: ConfigVerb::Rollback { version, manner } } => {
             desired::rollback(cluster, version, manner)
         }

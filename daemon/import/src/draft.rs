@@ -150,6 +150,7 @@ impl Draft {
     ) -> Result<Imported, ImportError> {
         self.check_limits(at)?;
         self.choose_quorum(engine, at, facts);
+        self.desired.set_pacemaker_defaults();
         let title = format!("Converted from {} ({engine}).", at.file);
         let body = self.node_text(engine, facts);
         let first = self.nodes.first().map(|node| node.name.as_str());

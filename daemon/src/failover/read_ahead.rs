@@ -105,7 +105,7 @@ mod tests {
     }
 
     fn number(reader: &mut Reader, index: u64) -> u64 {
-        reader.read(&entry(index)).0.cluster.operation_timeout_ms
+        reader.read(&entry(index)).0.cluster.operation_timeout_ms.expect("it is set")
     }
 
     /// The test is its thread.

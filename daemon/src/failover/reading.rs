@@ -63,7 +63,7 @@ mod tests {
         for (kind, resources) in [("systemd", 2), ("unikernel", 1)] {
             let (partial, why) = read(&later(kind));
             assert!(why.is_some() && partial.resources.len() == resources, "{why:?} {partial:?}");
-            assert_eq!(partial.cluster.operation_timeout_ms, 120_000);
+            assert_eq!(partial.cluster.operation_timeout_ms, Some(120_000));
             let web = &partial.resources[0];
             assert_eq!((web.name.as_str(), web.kind), ("web", Some(Kind::Service)));
             assert_eq!(web.operations[0].timeout_ms, Some(90_000));

@@ -110,9 +110,32 @@ impl FailoverNode {
     }
 
     pub(super) fn take_report(&mut self, report: Report) {
-        self.health.supervised(&report, self.wall_ms());
+        self.health.supervised(&report, self.now_ns, self.wall_ms());
         match report {
-            Report::Failing { .. } => {}
+            Report::Failing { .. } | Report::StopVerified { is_running: false, .. } => {}
+            Report::StopVerified { resource, .. } => {
+                tracing::warn!(resource, "the agent reports the resource as running after its own stop");
+            }
+            Report::Extended { order, timeout } => {
+                if let Some(&JobOwner::Action(id)) = self.jobs.owner(order) {
+                    self.feed(ControllerInput::ActionExtended { id, timeout_ms: timeout.as_millis() as u64 });
+                }
+            }
+            Report::KilledAtStop { resource } => {
+                self.outputs.push_back(NodeOutput::Event {
+                    event: Event::ServiceKilled,
+                    resource,
+                    stamp_ns: self.now_ns,
+                });
+            }
+            Report::UnitRestarted { resource, at_ns } => self.outputs.push_back(NodeOutput::Event {
+                event: Event::ServiceDied {
+                    exit: "systemd has seen it end".to_owned(),
+                    restart_in_ms: Some(0),
+                },
+                resource,
+                stamp_ns: at_ns,
+            }),
             Report::Escaped { resource } => self.feed(Input::Escaped(Key::of(&resource)).into()),
             Report::Outcome(outcome) => self.take_outcome(outcome),
             Report::Attribute(call) => self.take_attribute(call),

@@ -7,7 +7,7 @@ use toml_edit::{Array, InlineTable};
 
 use crate::draft::{Draft, set, unset};
 use crate::error::EditError;
-use crate::settings::Attribute;
+use crate::settings::{Attribute, refuse_repeats};
 use crate::span::Span;
 
 const LIST: &str = "fence_device";
@@ -88,6 +88,7 @@ pub fn configure(draft: &mut Draft, name: &str, settings: DeviceSettings<'_>) ->
             set(entry, &["plugs"], plugs.into());
         }
     }
+    refuse_repeats(settings.parameters.iter().map(|it| it.name.as_str()))?;
     for Attribute { name, value } in settings.parameters {
         match value {
             Some(_) if name.starts_with("pcmk_") => return Err(pacemaker_option(name)),

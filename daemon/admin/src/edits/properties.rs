@@ -6,7 +6,7 @@ use toml_edit::{Array, Value};
 
 use crate::draft::Draft;
 use crate::error::EditError;
-use crate::settings::{Attribute, ms, parameter, plain};
+use crate::settings::{Attribute, ms, parameter, plain, refuse_repeats};
 
 /// A table of settings for the whole cluster.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +56,7 @@ impl Section {
 
 /// Sets or removes keys, which may have Pacemaker's spelling.
 pub fn set(draft: &mut Draft, section: Section, settings: &[Attribute]) -> Result<(), EditError> {
+    refuse_repeats(settings.iter().filter_map(|it| field_named(&it.name, section.keys())))?;
     for Attribute { name, value } in settings {
         let key = field_named(name, section.keys()).ok_or_else(|| section.unknown_key(name))?;
         let value = value.as_deref().map(|text| parse(key, name, text)).transpose()?;

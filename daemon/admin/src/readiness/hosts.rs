@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// The faults of one node's disks and networks.
+/// The faults of one node's disks, networks and resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostFaults {
@@ -12,6 +12,33 @@ pub struct HostFaults {
     pub network: NetworkFaults,
     /// Why the state directory cannot be written, other than for lack of space.
     pub disk_error: Option<String>,
+    /// Those of its resources that no fail count shows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<ResourceFault>,
+}
+
+/// A fault of a resource that is no failure of an action.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResourceFault {
+    /// The resource, or its instance.
+    pub resource: String,
+    /// What is wrong.
+    pub kind: ResourceFaultKind,
+}
+
+/// The kinds of a [`ResourceFault`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ResourceFaultKind {
+    /// It was restarted in place twice or more in the last ten minutes.
+    RepeatedDeaths,
+    /// Its stop has needed SIGKILL in the last ten minutes.
+    KilledAtStop,
+    /// Its agent has reported it as running after its own stop.
+    RunsAfterStop,
+    /// Of a later release.
+    #[serde(other)]
+    Unknown,
 }
 
 impl HostFaults {

@@ -28,7 +28,7 @@ pub(crate) use self::drills::mark_untested;
 pub use self::drills::{DrillRecord, configuration_digest};
 pub use self::fencing::{FenceMethod, fence_method};
 pub use self::forecast::Forecaster;
-pub use self::hosts::{HostFaults, NetworkFaults, ServiceRestarts};
+pub use self::hosts::{HostFaults, NetworkFaults, ResourceFault, ResourceFaultKind, ServiceRestarts};
 pub use self::shadow::{ShadowCluster, awaits_checks};
 pub use self::start_test::StartTest;
 

@@ -11,7 +11,7 @@ use ringbeat_control::{
 use ringbeat_core::policy::desired::Desired;
 
 use super::SnapshotDetails;
-use crate::readiness::{LossForecast, StandbyFacts};
+use crate::readiness::{LossForecast, ResourceFaultKind, StandbyFacts};
 use crate::states::{RingState, StoreState, is_pending};
 
 /// A problem lists at most this many names, so that it stays one line.
@@ -76,6 +76,7 @@ pub(super) fn find(
     links(snapshot, &mut list);
     reported_links(snapshot, facts, &mut list);
     hosts(snapshot, facts, &mut list);
+    resource_faults(facts, &mut list);
     snapshot.status.warnings.iter().for_each(|warning| list.add(Warning, "daemon_warning", warning));
     if snapshot.configuration.maintenance_mode != Some(true) {
         readiness(&details.readiness, &mut list);
@@ -248,6 +249,29 @@ fn resources(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     });
     let failed = failover.failed_actions.iter().map(|failure| &failure.resource);
     list.add_all(Warning, "resource_failures", "resource has failures", failed);
+}
+
+fn resource_faults(facts: &StandbyFacts, list: &mut ProblemList) {
+    for (kind, code, text) in [
+        (
+            ResourceFaultKind::RepeatedDeaths,
+            "resource_restarting",
+            "resource has died repeatedly in the last 10 minutes",
+        ),
+        (ResourceFaultKind::KilledAtStop, "resource_killed", "resource did not stop in time, and was killed"),
+        (
+            ResourceFaultKind::RunsAfterStop,
+            "agent_unreliable",
+            "the agent reports \"running\" after its stop, so one of the two actions is broken",
+        ),
+    ] {
+        let mut places: Vec<String> = Vec::new();
+        for (node, faults) in &facts.host_faults {
+            let found = faults.resources.iter().filter(|fault| fault.kind == kind);
+            places.extend(found.map(|fault| format!("{} on {node}", fault.resource)));
+        }
+        list.add_all(Warning, code, text, places.iter());
+    }
 }
 
 fn fencing(snapshot: &ClusterSnapshot, list: &mut ProblemList) {

@@ -1,6 +1,7 @@
 //! How each kind of agent is called, and what its exit code means.
 
 pub(crate) mod attributes;
+pub(crate) mod boot;
 pub(crate) mod drop_in;
 pub(crate) mod fence;
 pub(crate) mod log;

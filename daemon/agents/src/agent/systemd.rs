@@ -1,7 +1,6 @@
 //! Units of systemd, by its D-Bus interface (org.freedesktop.systemd1(5)).
 //!
 //! A start or a stop is a job of systemd's; it is done when the job is gone, and what became of it the unit's state tells.
-//! The unit must not be enabled: systemd would start it at boot, whoever has it then.
 //!
 //! While systemd is executed anew (`systemctl daemon-reexec`) nobody answers, and its units run on. So it is asked again until
 //! somebody does, and who never does says nothing of them.
@@ -18,6 +17,7 @@ use zbus::zvariant::{DynamicType, OwnedObjectPath, OwnedValue};
 
 use super::Refusal;
 use super::shutdown_order::{DROP_IN_NAME, ShutdownOrder};
+use crate::advice::ADVICE_MAX;
 use crate::order::{Action, Code};
 
 const NAME: &str = "org.freedesktop.systemd1";
@@ -76,6 +76,10 @@ pub(crate) struct UnitDeaths {
 }
 
 impl UnitDeaths {
+    pub(crate) const fn count(self) -> u32 {
+        self.count
+    }
+
     /// What follows from the present count; none if the unit has failed. A single death is left to systemd.
     fn after(self, count: u32, now: Instant) -> Option<Self> {
         match count.saturating_sub(self.count) {
@@ -137,6 +141,45 @@ pub(crate) async fn main_pid(bus: Option<&str>, unit: &str) -> Option<i32> {
     };
     let pid: u32 = tokio::time::timeout(MAIN_PID_WAIT, ask).await.ok()??;
     i32::try_from(pid).ok().filter(|pid| *pid != 0)
+}
+
+/// `TimeoutStartSec=` and `TimeoutStopSec=` of a service.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UnitTimeouts {
+    start: Duration,
+    stop: Duration,
+}
+
+impl UnitTimeouts {
+    /// The time within which systemd ends a job by itself.
+    pub(crate) fn of_job(self, action: Action) -> Option<Duration> {
+        // A stop gives its time to ExecStop=, to SIGTERM and to SIGKILL in turn. A start that times out is followed by one.
+        match action {
+            Action::Start | Action::ReloadAgent => Some((self.start + self.stop).min(ADVICE_MAX)),
+            Action::Stop => Some((3 * self.stop).min(ADVICE_MAX)),
+            _ => None,
+        }
+    }
+}
+
+pub(crate) async fn unit_timeouts(bus: Option<&str>, unit: &str) -> Option<UnitTimeouts> {
+    let (systemd, unit) = (Systemd::open(bus).await.ok()?, full_name(unit));
+    let limit =
+        async |name: &str| systemd.service_property(&unit, name).await.ok().map(Duration::from_micros);
+    Some(UnitTimeouts { start: limit("TimeoutStartUSec").await?, stop: limit("TimeoutStopUSec").await? })
+}
+
+/// The id of a service's cgroup, if systemd tells it.
+pub(crate) async fn cgroup_of(bus: Option<&str>, unit: &str) -> Option<u64> {
+    Systemd::open(bus).await.ok()?.cgroup_id(&full_name(unit)).await.ok()
+}
+
+/// Whether a service's last run has ended by a timeout of systemd's.
+pub(crate) async fn has_timed_out(bus: Option<&str>, unit: &str) -> bool {
+    let result = async {
+        Systemd::open(bus).await.ok()?.service_property::<String>(&full_name(unit), "Result").await.ok()
+    };
+    tokio::time::timeout(MAIN_PID_WAIT, result).await.is_ok_and(|result| result.as_deref() == Some("timeout"))
 }
 
 pub(crate) fn full_name(unit: &str) -> String {
@@ -277,6 +320,14 @@ impl Systemd {
     pub(crate) async fn cgroup_id(&self, unit: &str) -> Result<u64, Refusal> {
         let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
         self.get(&path, if unit.ends_with(".slice") { SLICE } else { SERVICE }, "ControlGroupId").await
+    }
+
+    /// The links that `systemctl disable` would remove.
+    pub(crate) async fn enabling_links(&self, unit: &str) -> Result<Vec<String>, Refusal> {
+        let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
+        // The name may be an alias.
+        let name: String = self.property(&path, "Id").await?;
+        self.ask(ROOT, MANAGER, "GetUnitFileLinks", &(name, false)).await.map_err(refusal)
     }
 
     /// As `systemctl daemon-reload`.

@@ -5,6 +5,7 @@
 //!
 //! Deliberately not here: TLS, and what a page says. Those are for a program, less often; a service runs that beside itself.
 
+mod accept;
 mod echo;
 
 use std::fs::File;
@@ -117,14 +118,14 @@ impl Check {
                 let gone = || io::Error::new(io::ErrorKind::NotFound, format!("no process {pid}"));
                 started_at(pid).map(|_| ()).ok_or_else(gone)
             }
-            Self::Tcp(address) => connect(*address).await.map(|_| ()),
+            Self::Tcp(address) => accept::tcp_accepted(&mut connect(*address).await?).await,
             Self::Http { address, path, host, statuses } => {
                 let found = ask(*address, path, host.as_deref()).await?;
                 let is_right = statuses.is_empty() && (200..400).contains(&found)
                     || statuses.iter().any(|range| range.contains(&found));
                 is_right.then_some(()).ok_or_else(|| io::Error::other(format!("HTTP status {found}")))
             }
-            Self::Unix(path) => UnixStream::connect(path).await.map(|_| ()),
+            Self::Unix(path) => accept::unix_accepted(&UnixStream::connect(path).await?).await,
             Self::Program(_) | Self::Reach { .. } => Err(io::ErrorKind::Unsupported.into()),
         }
     }

@@ -74,6 +74,10 @@ impl FreezeWatch {
         [FreezeState::Shut, FreezeState::Frozen].into_iter().find(is_written).unwrap_or(FreezeState::Open)
     }
 
+    pub(crate) fn has_lease(&self) -> bool {
+        self.state() == FreezeState::Open
+    }
+
     pub(crate) fn is_frozen(&self) -> bool {
         self.state() == FreezeState::Frozen
     }

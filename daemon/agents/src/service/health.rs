@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::Service;
-use super::look::{FROZEN, look};
+use super::look::{FROZEN, look, look_at_ports};
 use crate::freeze::FREEZE_POLL;
 use crate::home::Home;
 use crate::order::Code;
@@ -73,16 +73,21 @@ impl Health {
         is_gated: bool,
         has_answered: impl Fn() -> bool,
     ) -> Result<(), String> {
-        let watched = service.check.as_ref().filter(|_| !service.check_interval.is_zero());
-        let Some(check) = watched else { return std::future::pending().await };
+        if service.check_interval.is_zero() {
+            return std::future::pending().await;
+        }
         loop {
             sleep_until(self.next).await;
             let began = Instant::now();
-            let seen = look(check, service, home, is_gated, service.check_patience / 2).await;
+            let seen = match &service.check {
+                Some(check) => look(check, service, home, is_gated, service.check_patience / 2).await,
+                None => look_at_ports(home, is_gated, service.check_patience / 2).await,
+            };
             let ended = Instant::now();
             if seen.code == FROZEN {
                 // The time without a lease counts neither as failing nor towards a start.
-                (self.failing, self.next) = (None, ended + FREEZE_POLL);
+                let pause = if service.check.is_some() { FREEZE_POLL } else { service.check_interval };
+                (self.failing, self.next) = (None, ended + pause);
                 self.ready_by = self.ready_by.map(|by| by + (self.next - began));
                 continue;
             }

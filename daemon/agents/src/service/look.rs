@@ -27,6 +27,20 @@ const CGROUP: &str = "check";
 /// The result of a check that says nothing, because the service was frozen for lack of a lease.
 pub(super) const FROZEN: Code = Code::Cancelled;
 
+/// Asks once whether a service without a check still accepts connections.
+pub(super) async fn look_at_ports(home: &Home, is_gated: bool, timeout: Duration) -> Seen {
+    let cgroups: Vec<u64> =
+        home.find(super::keeper::CGROUP).iter().filter_map(|(cgroup, _)| cgroup.id()).collect();
+    let (code, reason) = tokio::select! {
+        biased;
+        () = home.freeze.frozen(), if is_gated => (FROZEN, "it is frozen".to_owned()),
+        result = home.ports.check(&cgroups, timeout) => {
+            result.map_or_else(|reason| (Code::Generic, reason), |()| (Code::Success, String::new()))
+        }
+    };
+    Seen { code, reason, reached: Vec::new() }
+}
+
 /// Asks once. The timeout is for looks from inside this process.
 pub(super) async fn look(
     check: &Check,

@@ -7,7 +7,7 @@
 //! | it happens | it follows |
 //! |---|---|
 //! | its main process ends | the rest of its cgroup is ended, then it starts again; sooner dead, later started |
-//! | its restarts keep failing | it stays down, and the cluster moves it; see [`Backoff::attempts`] |
+//! | its restarts keep failing, or it dies often | it stays down, and the cluster moves it; see [`Backoff::attempts`] |
 //! | its check has no answer any more | it is stopped, as by an order, and all is as after its death |
 //! | it is to be left alone | neither; see [`Care`] |
 //! | a stop | its signal, its patience, then SIGKILL for the whole cgroup; done when nothing of it is left |
@@ -24,11 +24,14 @@ mod look;
 pub(crate) mod rivals;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::check::Check;
 use crate::run::{Command, PATH};
+
+const RUN: &str = "/run";
 
 /// A service as it is configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,9 +46,11 @@ pub struct Service {
     pub group: Option<String>,
     /// None: `/`.
     pub directory: Option<PathBuf>,
+    /// The names of directories in /run that are made for its user before each start.
+    pub runtime_directories: Vec<String>,
     /// Limits on resources, as in setrlimit(2); soft and hard.
     pub limits: BTreeMap<Limit, u64>,
-    /// It is started, and well, once this succeeds; None: once its program runs.
+    /// It is started, and well, once this succeeds; None: once its program runs, and as long as it accepts connections if it ever has.
     pub check: Option<Check>,
     /// Between two looks while it runs; zero: it is asked at its start alone.
     pub check_interval: Duration,
@@ -53,8 +58,10 @@ pub struct Service {
     pub check_patience: Duration,
     /// The number of the signal that ends it; 15 is SIGTERM.
     pub stop_signal: i32,
-    /// How long it may take to end by itself, up to half of the stop's timeout: the rest is for SIGKILL.
+    /// How long it may take to end by itself when it has failed, or its node has no lease.
     pub stop_patience: Duration,
+    /// The same at any other stop, as far as the stop's timeout allows.
+    pub planned_stop_patience: Duration,
     /// What follows its death. It may change while it runs, by [`Agents::set_care`](crate::Agents::set_care).
     pub care: Care,
 }
@@ -68,12 +75,14 @@ impl Service {
             user: None,
             group: None,
             directory: None,
+            runtime_directories: Vec::new(),
             limits: BTreeMap::new(),
             check: None,
             check_interval: Duration::from_secs(1),
             check_patience: Duration::from_secs(10),
             stop_signal: 15,
             stop_patience: Duration::from_secs(10),
+            planned_stop_patience: Duration::MAX,
             care: Care::Restart(Backoff::default()),
         }
     }
@@ -175,6 +184,11 @@ impl Service {
             ("LC_ALL".to_owned(), "C.UTF-8".to_owned()),
             crate::login_session::variable(),
         ];
+        let runtime: Vec<String> =
+            self.runtime_directories.iter().map(|name| format!("{RUN}/{name}")).collect();
+        if !runtime.is_empty() {
+            environment.push(("RUNTIME_DIRECTORY".to_owned(), runtime.join(":")));
+        }
         environment.retain(|(name, _)| !self.environment.contains_key(name));
         environment.extend(self.environment.clone());
         Ok(Command {
@@ -185,6 +199,16 @@ impl Service {
             limits: self.limits.iter().map(|(limit, value)| (limit.number(), *value)).collect(),
             ..Command::default()
         })
+    }
+
+    fn make_runtime_directories(&self, command: &Command) -> std::io::Result<()> {
+        let (user, group) = command.identity.as_ref().map(|it| (it.user, it.group)).unzip();
+        for path in self.runtime_directories.iter().map(|name| Path::new(RUN).join(name)) {
+            let made = std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&path);
+            made.and_then(|()| std::os::unix::fs::lchown(&path, user, group))
+                .map_err(|error| std::io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
+        }
+        Ok(())
     }
 
     /// Names what the process is made of: one that runs under another print is another. How it is watched does not matter.

@@ -218,6 +218,7 @@ impl Display for Message<'_> {
                 restart_in_ms.map_or(Ok(()), |ms| write!(f, "; restarting in {ms} ms"))
             }
             Event::ServiceRestarted { pid } => write!(f, "{resource} restarted on {node} as process {pid}"),
+            Event::ServiceKilled => write!(f, "{resource} did not stop in time on {node}, and was killed"),
 
             Event::Fenced => write!(f, "{node} was fenced"),
             Event::FencingFailed { reason } => write!(f, "fencing of {node} failed{}", Detail(reason)),

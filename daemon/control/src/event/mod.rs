@@ -218,6 +218,8 @@ events! {
         "The process of a service on this node ended.", "Read the service's output in the log.";
     ServiceRestarted { pid: i32 } = "service_restarted", Info,
         "A service was restarted on this node.", "";
+    ServiceKilled = "service_killed", Warning,
+        "A service or unit did not end in time at its stop, and was killed.", "Check its data, and raise the timeout of its stop.";
 
     Fenced = "fenced", Info,
         "A node was fenced.", "Find out why it was lost before you start it.";

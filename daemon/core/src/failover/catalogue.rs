@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::interface::Timeout;
 use super::message::{COPIES_SOUGHT, Definition, Key, Record, Staleness, Version};
 use super::news::News;
 use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
@@ -102,6 +103,7 @@ impl Catalogue {
             let meta = whole.meta.or(said).or(&desired.defaults);
             // Whoever runs a service has to know whether somebody counts its failures, and whether it is to be left alone.
             whole.meta.migration_threshold = meta.migration_threshold;
+            whole.meta.default_monitor = meta.default_monitor;
             let is_maintained = desired.cluster.maintenance_mode || meta.maintenance == Some(true);
             (whole.meta.is_managed, whole.meta.maintenance) = (meta.is_managed, Some(is_maintained));
             if !matches!(whole.kind, Some(Kind::Address | Kind::Service)) {
@@ -218,14 +220,23 @@ impl Catalogue {
     }
 
     /// A probe without a timeout of its own gets at least that of the most frequent monitor, as in Pacemaker.
-    pub(super) fn timeout_ms(&self, resource: &Resource, action: Action, interval_ms: u64) -> u64 {
+    pub(super) fn timeout(
+        &self,
+        resource: &Resource,
+        action: Action,
+        interval_ms: u64,
+        is_planned: bool,
+    ) -> Timeout {
         let monitors = resource
             .operations
             .iter()
             .filter(|it| interval_ms == 0 && it.action == action && it.interval_ms != 0);
         let least_ms = monitors.min_by_key(|it| it.interval_ms).and_then(|it| it.timeout_ms).unwrap_or(0);
         let own_ms = operation(resource, action, interval_ms).and_then(|it| it.timeout_ms);
-        own_ms.unwrap_or(self.desired.cluster.operation_timeout_ms.max(least_ms))
+        match own_ms.or(self.desired.cluster.operation_timeout_ms.map(|ms| ms.max(least_ms))) {
+            Some(ms) => Timeout::Configured(ms),
+            None => Timeout::Default(resource.default_timeout_ms(action, is_planned).max(least_ms)),
+        }
     }
 
     /// A node that has run it is asked for it when its daemon is new.

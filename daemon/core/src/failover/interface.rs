@@ -295,8 +295,8 @@ pub struct Act {
     pub role: Role,
     /// Its definition, with what its template says.
     pub resource: Arc<Resource>,
-    /// The longest that it may take, in ms.
-    pub timeout_ms: u64,
+    /// The longest that it may take.
+    pub timeout: Timeout,
     /// How thorough a monitor is.
     pub depth: u8,
     /// What an OCF agent is told beside its parameters, by the names of Pacemaker without `OCF_RESKEY_CRM_meta_`:
@@ -307,6 +307,23 @@ pub struct Act {
     pub fence: Fence,
     /// Of [`Task::MigrateTo`]: the slot that it goes to.
     pub target: Option<u8>,
+}
+
+/// The time for an action, in ms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timeout {
+    /// The configuration has set it.
+    Configured(u64),
+    /// The agent's advice, or the unit's own timeouts, may raise it.
+    Default(u64),
+}
+
+impl Timeout {
+    /// Its length.
+    pub const fn ms(self) -> u64 {
+        let (Self::Configured(ms) | Self::Default(ms)) = self;
+        ms
+    }
 }
 
 /// What comes out.

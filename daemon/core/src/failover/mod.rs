@@ -116,7 +116,7 @@ use self::coordinator::Coordinator;
 use self::executor::Executor;
 use self::gate::ServiceGate;
 pub use self::instance_state::InstanceState;
-pub use self::interface::{Act, Authority, Config, Input, Output, Peer, PreparedStart};
+pub use self::interface::{Act, Authority, Config, Input, Output, Peer, PreparedStart, Timeout};
 pub use self::message::{Ended, Key, Refresh, StoredReport, Version, is_of_failover};
 use self::output_queue::OutputQueue;
 pub use self::queries::Member;

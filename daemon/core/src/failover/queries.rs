@@ -312,6 +312,11 @@ impl<'a> Member<'a> {
         self.executor.records().iter().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
     }
 
+    /// Whether a resource in a crash loop had run here for a while before it was given up.
+    pub fn has_served(self, key: &Key) -> bool {
+        self.executor.has_served(key)
+    }
+
     /// What has failed on this node and does not run here, though no start has failed.
     pub fn failed_runs(self) -> impl Iterator<Item = &'a Key> {
         let has_failed = |it: &Record| it.fail_count > 0 && !it.start_failed && !it.is_active();

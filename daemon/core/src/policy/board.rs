@@ -149,6 +149,7 @@ pub(super) struct Unit {
 
     pub(super) priority: Score,
     pub(super) stickiness: Score,
+    pub(super) has_default_monitor: bool,
     pub(super) threshold: u32,
     pub(super) failure_timeout_ms: u64,
     pub(super) fence: Fence,

@@ -145,9 +145,7 @@ impl<'a> Board<'a> {
         group: Option<&(&Group, Vec<usize>)>,
     ) -> UnitId {
         let copies = Copies::of(clone, self.hosts.len());
-        // A little: so that copies do not change places for nothing.
-        let sticky = Meta { resource_stickiness: Some(Score::new(1)), ..Meta::default() };
-        let meta = clone.meta.or(&self.desired.defaults).or(&sticky);
+        let meta = clone.meta.or(&self.desired.defaults);
         // Copies that run beyond the wanted number have to be stopped, and so need a unit.
         let singles = group.map_or(vec![resource], |(_, members)| members.clone());
         let records = singles.iter().flat_map(|single| &self.records[*single]);
@@ -253,7 +251,12 @@ impl<'a> Board<'a> {
             is_ordered: true,
             is_colocated: true,
             priority: meta.priority.unwrap_or_default(),
-            stickiness: meta.resource_stickiness.unwrap_or_default(),
+            stickiness: if self.mutation == Mutation::StickinessZero {
+                meta.resource_stickiness.unwrap_or_default()
+            } else {
+                meta.stickiness()
+            },
+            has_default_monitor: meta.has_default_monitor() && self.mutation != Mutation::Unmonitored,
             threshold: meta.migration_threshold.unwrap_or(0),
             failure_timeout_ms: meta.failure_timeout_ms.unwrap_or(0),
             fence: Fence::Required,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::desired::{Clone, Desired, Role};
+use super::desired::{Desired, Role};
 use super::plan::{Plan, Step, Task};
 use super::status::{Instance, NodeState, NodeStatus, Status};
 
@@ -135,12 +135,6 @@ fn instance<'s>(
     &mut status.instances[place]
 }
 
-fn clone_of<'d>(desired: &'d Desired, resource: &str) -> Option<&'d Clone> {
-    let group = desired.groups.iter().find(|group| group.members.iter().any(|member| member == resource));
-    let inner = group.map_or(resource, |group| group.name.as_str());
-    desired.clones.iter().find(|clone| clone.of == inner)
-}
-
 /// The member of each resource that runs on just one. Of a clone only the promoted role counts.
 pub fn holders(desired: &Desired, status: &Status) -> BTreeMap<String, String> {
     let mut found: BTreeMap<&String, Option<&String>> = BTreeMap::new();
@@ -154,15 +148,15 @@ pub fn holders(desired: &Desired, status: &Status) -> BTreeMap<String, String> {
 
 /// Whether copies of it are promoted.
 pub fn is_promotable(desired: &Desired, resource: &str) -> bool {
-    clone_of(desired, resource).is_some_and(|clone| clone.promotable)
+    desired.clone_of(resource).is_some_and(|clone| clone.promotable)
 }
 
 /// Whether its copies are told apart.
 pub fn is_unique(desired: &Desired, resource: &str) -> bool {
-    clone_of(desired, resource).is_some_and(|clone| clone.globally_unique)
+    desired.clone_of(resource).is_some_and(|clone| clone.globally_unique)
 }
 
 /// Whether it runs in several copies.
 pub fn is_cloned(desired: &Desired, resource: &str) -> bool {
-    clone_of(desired, resource).is_some()
+    desired.clone_of(resource).is_some()
 }

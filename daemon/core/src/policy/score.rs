@@ -23,6 +23,9 @@ impl Score {
     /// No preference.
     pub const ZERO: Self = Self(0);
 
+    /// The least that counts.
+    pub const ONE: Self = Self(1);
+
     /// A score of `value`, cut off at the infinities.
     pub fn new(value: i64) -> Self {
         let infinity = i64::from(Self::INFINITY.0);

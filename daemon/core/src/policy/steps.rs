@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::board::{Board, Host, HostId, Reason, Shape, UnitId};
 use super::course::Course;
-use super::desired::{Action, Discovery, Fence, Kind, Operation, OrderKind, PlacementStrategy, Role};
+use super::desired::{Action, Discovery, Fence, Kind, OrderKind, PlacementStrategy, Role};
 use super::graph::{Graph, StepId};
 use super::hold::ResourceHold;
 use super::plan::{Step, Task};
@@ -401,22 +401,20 @@ impl<'b, 'a> Drawing<'b, 'a> {
             Some(instance) if rests || !found.managed => instance.monitors.clone(),
             _ => Vec::new(),
         };
-        let fits = |operation: &&Operation| {
-            let role = operation.role.unwrap_or(Role::Started);
-            let of_role = role == course.role || role == Role::Started;
-            operation.action == Action::Monitor && operation.interval_ms != 0 && of_role && !untouched
-        };
-        let wanted: Vec<u64> = board.resources[resource]
-            .operations
-            .iter()
-            .filter(fits)
-            .map(|operation| operation.interval_ms)
-            .collect();
+        let operations = &board.resources[resource].operations;
+        let configured = operations.iter().filter(|operation| operation.watches(course.role));
+        let mut wanted: Vec<u64> = configured.map(|operation| operation.interval_ms).collect();
+        let default_ms = board.resources[resource].default_monitor_ms();
+        if untouched {
+            wanted.clear();
+        } else if wanted.is_empty() && found.has_default_monitor {
+            wanted.extend(default_ms);
+        }
         let changes: Vec<StepId> =
             self.deeds[unit].demotes.iter().chain(&self.deeds[unit].promotes).copied().collect();
         for interval in running.iter().filter(|interval| !wanted.contains(interval)) {
-            let configured =
-                board.resources[resource].operations.iter().any(|found| found.interval_ms == *interval);
+            let configured = default_ms == Some(*interval)
+                || operations.iter().any(|found| found.interval_ms == *interval);
             if configured || board.desired.cluster.stop_orphan_actions {
                 let reason = "this monitor is no longer needed".to_string();
                 let end = self.step(Some(unit), host, Task::EndMonitor(*interval), reason);

@@ -1,6 +1,13 @@
 //! What a command is meant to bring about. A cluster can be healthy and idle without that.
 
+use std::collections::BTreeSet;
+
+use ringbeat_admin::edits::effective;
+use ringbeat_admin::view::ClusterView;
 use ringbeat_control::InstanceState;
+use ringbeat_core::policy::desired::{Desired, Moment, Role};
+use ringbeat_core::policy::hold::ResourceHold;
+use ringbeat_core::policy::status::Status;
 use serde::Serialize;
 
 use crate::overview::Row;
@@ -67,6 +74,59 @@ impl Aim<'_> {
         });
         obstacles.collect()
     }
+
+    /// The promotable clones among `about`, or among all, that run without the primary that they should have.
+    pub(crate) fn missing_primaries(self, view: &ClusterView, about: &[String]) -> Vec<Obstacle> {
+        let (Ok(desired), Some(status), false) =
+            (view.desired(), &view.status, matches!(self, Self::Stopped))
+        else {
+            return Vec::new();
+        };
+        if desired.is_trial() {
+            return Vec::new();
+        }
+        let asked: BTreeSet<String> = about.iter().flat_map(|name| desired.primitives_of(name)).collect();
+        let clones = desired.clones.iter().filter(|clone| clone.promotable && clone.promoted_max != Some(0));
+        let missing = clones.flat_map(|clone| desired.primitives_of(&clone.name)).filter(|name| {
+            let meta = effective(desired, name);
+            let is_wanted = !matches!(meta.target_role, Some(Role::Stopped | Role::Unpromoted))
+                && ResourceHold::of(&meta, desired.cluster.maintenance_mode).is_none();
+            let has = |role: Role| status.instances.iter().any(|it| it.resource == *name && it.role == role);
+            (about.is_empty() || asked.contains(name))
+                && is_wanted
+                && has(Role::Unpromoted)
+                && !has(Role::Promoted)
+        });
+        let obstacle = |name: String| Obstacle {
+            text: format!("{name} has no promoted instance; see `ringbeat explain {name}`"),
+            resource: name,
+            node: None,
+        };
+        missing.map(obstacle).collect()
+    }
+}
+
+/// The instances of clones among `rows` that have failed since `began`, and do not run. No other node makes up for them.
+pub(crate) fn failed_instances(
+    desired: &Desired,
+    status: &Status,
+    rows: &[Row],
+    began: Moment,
+) -> Vec<Obstacle> {
+    let failed = status
+        .instances
+        .iter()
+        .filter(|it| it.start_failed && !it.role.is_active() && it.last_failure >= Some(began));
+    let missed = failed.filter(|it| {
+        desired.clone_of(&it.resource).is_some_and(|clone| clone.clone_max.is_none())
+            && rows.iter().any(|row| row.own() == it.resource)
+    });
+    let obstacles = missed.map(|it| Obstacle {
+        resource: it.resource.clone(),
+        node: Some(it.node.clone()),
+        text: format!("{} has failed to start on {}", it.resource, it.node),
+    });
+    obstacles.collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! cluster has nothing left to do. Deliberately not here: what is edited, see [`edits`](ringbeat_admin::edits).
 
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use ringbeat_admin::canonical::canonicalize;
@@ -14,7 +14,7 @@ use ringbeat_admin::draft::Draft;
 use ringbeat_admin::edits::Ground;
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::inspection::{self, Remark};
-use ringbeat_admin::outlook::{Outlook, removed_running};
+use ringbeat_admin::outlook::{FINAL_DEMOTION, Outlook, removed_running};
 use ringbeat_admin::replacement;
 use ringbeat_admin::span::Span;
 use ringbeat_admin::states::{FailoverPhase, StoreState};
@@ -29,7 +29,7 @@ use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
 use serde::Serialize;
 
-use super::aim::{Aim, Obstacle};
+use super::aim::{Aim, Obstacle, failed_instances};
 use super::{STORED, current, invalid, parse_edited, parse_stored, removal, survivor};
 use crate::advice;
 use crate::cluster::{Cluster, POLL_INTERVAL};
@@ -45,6 +45,8 @@ use crate::table::Screen;
 const TRIES_MAX: usize = 8;
 /// How long a validation waits for a daemon that has just started.
 const FIRST_VIEW_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long `--wait` waits for a primary while the cluster is idle.
+const PROMOTION_WAIT: Duration = Duration::from_secs(40);
 /// What a refused text is called: nobody has it as a file.
 const NAME: &str = "the changed configuration";
 /// The steps that a terminal gets; more are only counted.
@@ -135,10 +137,16 @@ impl Applied {
         Self::new(None, ("", ""), None)
     }
 
-    /// The preview of a restart is that of its stop, and then the starts in reverse.
-    pub(crate) fn start_again(&mut self) {
-        self.changes.clear();
-        self.then.iter_mut().for_each(Outlook::start_again);
+    /// Sets what the cluster does then, and warns of each primary that this costs.
+    pub(crate) fn set_outlook(&mut self, outlook: Outlook, desired: &Desired) {
+        self.remarks.extend(outlook.final_demotions(desired).map(|(name, node)| Remark {
+            of: Some(name.to_owned()),
+            what: format!("it is demoted, and {FINAL_DEMOTION}"),
+            hint: "rebuild it as a replica, and run `ringbeat resource cleanup`".to_owned(),
+            nodes: vec![node.to_owned()],
+            ..Remark::default()
+        }));
+        self.then = Some(outlook);
     }
 
     /// The resources that the change stops or demotes.
@@ -278,9 +286,11 @@ impl Change<'_> {
         let former = stored::parse(before).unwrap_or_default();
         let mut planned = desired.clone();
         let status = if before == after { None } else { self.status_after(&former, &mut planned)? };
-        let outlook = status.as_ref().map(|status| Outlook::new(&planned, status));
-        let mut applied = Applied::new(None, (before, after), outlook);
+        let mut applied = Applied::new(None, (before, after), None);
         applied.remarks = self.inspect(&former, &desired, is_whole, status.as_ref())?;
+        if let Some(status) = &status {
+            applied.set_outlook(Outlook::new(&planned, status), &planned);
+        }
         applied.remarks.extend(shared_outlets(&former, &desired, &self.cluster.nodes()?));
         if is_whole {
             applied.remarks.extend(replacement::remarks(&former, &desired));
@@ -444,7 +454,16 @@ impl Outcome {
         about: &[String],
         aim: Aim<'_>,
     ) -> Result<Self, Failure> {
-        let (idle, view) = wait(cluster, version, patience)?;
+        let (since, began) = (Instant::now(), now());
+        let (mut idle, mut view) = wait(cluster, version, patience)?;
+        // An agent may ask for the promotion only at its next monitor, and nothing is planned until then.
+        let lacks_primary = |view: &ClusterView| !aim.missing_primaries(view, about).is_empty();
+        if idle && lacks_primary(&view) {
+            cluster.output.progress("waiting for a promotion");
+            let rest = || patience.0.saturating_sub(since.elapsed());
+            cluster.wait_until(PROMOTION_WAIT.min(rest()), |view| Ok(!lacks_primary(view)))?;
+            (idle, view) = wait(cluster, version, Span(rest()))?;
+        }
         let mut desired = view.desired()?.clone();
         for operation in &view.operations {
             ringbeat_adapters::operations::overlay(operation, &mut desired);
@@ -455,7 +474,12 @@ impl Outcome {
             status.map(|status| failed_actions::current(&view.report, status)).unwrap_or_default();
         mark_failing(&mut resources, &failed_actions);
         resources.retain(|row| about.is_empty() || about.iter().any(|name| row.is_of(name)));
-        let obstacles = aim.obstacles(&resources);
+        let mut obstacles = aim.obstacles(&resources);
+        obstacles.extend(aim.missing_primaries(&view, about));
+        // A switch-over has reached its aim even if the former primary needs a rebuild.
+        if let (Some(status), Aim::Configured | Aim::Running) = (status, aim) {
+            obstacles.extend(failed_instances(&desired, status, &resources, began));
+        }
         resources.retain(|row| !about.is_empty() || !row.is_well);
         failed_actions.retain(|failure| resources.iter().any(|row| row.has_failed_by(failure)));
         Ok(Self { idle, resources, failed_actions, obstacles })

@@ -25,7 +25,7 @@ const UNATTENDED_RUNS_MAX: usize = 3;
 const TEMPLATE: &str = r#"# The cluster configuration. Uncomment and adapt what you need.
 
 # [defaults]
-# resource_stickiness = 1
+# resource_stickiness = 100
 
 # [[resource]]
 # name = "vip"

@@ -19,8 +19,10 @@ use std::path::Path;
 
 use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
 use ringbeat_admin::error::InvalidConfig;
+use ringbeat_admin::holds::{is_equivalent, keep_holds};
 use ringbeat_admin::redact::hidden_keys;
-use ringbeat_admin::validate;
+use ringbeat_admin::replacement::keep_state;
+use ringbeat_admin::{stored, validate};
 use ringbeat_config::{Config, FileKind};
 use ringbeat_control::text::printable;
 use ringbeat_control::{Client, StateReport};
@@ -40,10 +42,31 @@ use change::{Change, Manner};
 pub(crate) const STORED: &str = "the cluster configuration";
 
 /// Makes a file the desired state, or says what that would change.
-pub(crate) fn apply(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<Exit, Failure> {
+pub(crate) fn apply(
+    cluster: Cluster<'_>,
+    file: &Path,
+    manner: &Manner,
+    exit_code: bool,
+) -> Result<Exit, Failure> {
     let text = load(&cluster, file, manner)?;
-    let words = format!("config apply {}", file.display());
-    Change { cluster, manner, words, about: Vec::new() }.replace(&text)
+    let (before, version) = current(cluster.socket)?;
+    // The stored text may have keys of a later release.
+    let present: Desired = stored::in_part(&before);
+    let kept = keep_holds(&present, &text).map_err(invalid(&source_name(file)))?;
+    let change =
+        Change { cluster, manner, words: format!("config apply {}", file.display()), about: Vec::new() };
+    let mut applied = change.replace_version((&before, version.as_deref()), &kept.text)?;
+    applied.remarks.extend(kept.remarks);
+    let exit = change.finish(applied)?;
+    if exit_code && exit == Exit::Fine {
+        let after = keep_state(&before, &kept.text).map_err(invalid(STORED))?.unwrap_or(kept.text);
+        return Ok(if is_equivalent(&present, &parse_stored(&after)?) {
+            Exit::Fine
+        } else {
+            Exit::NotAsWanted
+        });
+    }
+    Ok(exit)
 }
 
 /// The canonical text of a valid file.

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::Args;
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::outlook::short_list;
+use ringbeat_admin::outlook::{FINAL_DEMOTION, Outlook};
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_admin::span::Span;
@@ -17,7 +18,7 @@ use ringbeat_admin::states::FailoverPhase;
 use ringbeat_control::{ClientError, code};
 use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
 use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, OperationKind, StoredOperation};
+use ringbeat_core::policy::desired::{Desired, OperationKind, OperationPhase, StoredOperation};
 use ringbeat_core::policy::scene::holders;
 use serde::Serialize;
 
@@ -145,6 +146,12 @@ fn plan(
             Ok(operation) => {
                 step.restarted = drill_restarts(&operation, desired, status);
                 step.destinations = readiness::destinations(&operation, desired, status);
+                let outlook = Outlook::of_operation(&operation, &[OperationPhase::Stopping], desired, status);
+                let is_named =
+                    |name: &str| options.resources.iter().any(|it| desired.primitives_of(it).contains(name));
+                if let Some((name, _)) = outlook.final_demotions(desired).find(|(name, _)| !is_named(name)) {
+                    step.skip(format!("{name}: {FINAL_DEMOTION}; name it to drill it anyway"));
+                }
                 (step.homes, step.arriving) = (operation.homes, operation.running);
             }
             Err(RefusalReason::NotMovable(name, why)) => {

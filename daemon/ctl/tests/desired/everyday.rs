@@ -272,7 +272,8 @@ fn a_promotable_clone_without_monitors_gets_a_warning() {
         (monitor(""), None),
     ] {
         let text = format!(
-            "resource = [{{ name = 'pg', kind = 'ocf', agent = 'pacemaker:Stateful', operations = [{operations}] }}]\n\
+            "defaults.default_monitor = false\n\
+             resource = [{{ name = 'pg', kind = 'ocf', agent = 'pacemaker:Stateful', operations = [{operations}] }}]\n\
              clone = [{{ name = 'pgs', of = 'pg', promotable = true }}]\n"
         );
         fs::write(node.path("clone.toml"), text).expect("written");

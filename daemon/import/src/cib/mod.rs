@@ -142,6 +142,7 @@ impl Cib {
         let mut converter = Converter::new(configuration, &options);
         converter.convert(configuration);
         let status = converter.convert_status(root);
+        converter.desired.set_pacemaker_defaults();
         configuration.note_unread();
         let mut notes = tree.notes()?;
         converter.open.extend(tree.losses());
@@ -359,7 +360,8 @@ impl<'a> Converter<'a> {
             ..Meta::default()
         };
         let operations = Pairs::of(&self.operation_defaults, "meta_attributes", &self.scope);
-        operations.set(&mut self.desired.cluster.operation_timeout_ms, "timeout", properties::timeout_ms);
+        let timeout_ms = &mut self.desired.cluster.operation_timeout_ms;
+        *timeout_ms = operations.get("timeout", properties::timeout_ms).or(*timeout_ms);
         operations.pair("record-pending");
         self.convert_nodes(configuration, properties.text("cluster-name"));
         self.local_node = options

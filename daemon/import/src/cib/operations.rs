@@ -36,7 +36,13 @@ impl<'a> Converter<'a> {
             };
             // Pacemaker takes these two from the recurring monitors.
             if action == Action::Monitor && listed.is_none() {
-                let longer = probe_timeout_ms.filter(|it| *it > self.desired.cluster.operation_timeout_ms);
+                let longer = probe_timeout_ms.filter(|it| {
+                    *it > self
+                        .desired
+                        .cluster
+                        .operation_timeout_ms
+                        .unwrap_or(ringbeat_core::policy::desired::DEFAULT_TIMEOUT_MS)
+                });
                 operation.timeout_ms = longer.or(operation.timeout_ms);
             } else if action == Action::Demote {
                 operation.on_fail = operation.on_fail.or(demote_on_fail);
@@ -112,7 +118,11 @@ impl<'a> Converter<'a> {
             pair.lost("it has no equivalent: the operation runs without a delay");
         }
         let own_timeout_ms = element.and_then(|element| element.parsed("timeout", timeout_ms));
-        let default_ms = self.desired.cluster.operation_timeout_ms;
+        let default_ms = self
+            .desired
+            .cluster
+            .operation_timeout_ms
+            .unwrap_or(ringbeat_core::policy::desired::DEFAULT_TIMEOUT_MS);
         let role = element.and_then(|element| element.parsed("role", role)).or(meta.get("role", role));
         let role = role.filter(|role| action == Action::Monitor && *role != Role::Started);
         let can_demote = action == Action::Promote || interval_ms > 0 && role == Some(Role::Promoted);

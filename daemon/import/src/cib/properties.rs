@@ -63,7 +63,7 @@ pub(super) fn convert(pairs: &Pairs<'_>) -> Properties {
         pairs.set(target, names, score);
     }
     pairs.set(&mut cluster.stonith_timeout_ms, "fencing-timeout|stonith-timeout", timeout_ms);
-    pairs.set(&mut cluster.operation_timeout_ms, "default-action-timeout", timeout_ms);
+    cluster.operation_timeout_ms = pairs.get("default-action-timeout", timeout_ms);
     pairs.set(&mut cluster.placement_strategy, "placement-strategy", word);
     pairs.set(&mut cluster.node_health_strategy, "node-health-strategy", word);
     pairs.set(&mut cluster.no_quorum_policy, "no-quorum-policy", |text| {

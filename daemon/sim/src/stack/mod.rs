@@ -14,6 +14,7 @@ mod holds;
 mod layouts;
 mod leased_units;
 mod migrations;
+mod misbehaviour;
 mod mutants;
 mod operations;
 mod outages;

@@ -24,6 +24,8 @@ pub(crate) enum Command {
     Restart(u8),
     /// Of the first clone's instance on the node itself.
     RestartInstance,
+    /// Of the resource with this number, to this node.
+    Move(u8, u8),
     Refresh,
     /// Of the resource with this number, to this node.
     Drill(u8, u8),
@@ -95,6 +97,16 @@ impl World {
             Command::RestartInstance => {
                 let Some(clone) = desired.clones.first() else { return };
                 AdminRequest::RestartInstance(clone.name.clone(), format!("n{slot}"))
+            }
+            Command::Move(which, to) => {
+                let name: &String = &resources[usize::from(which) % resources.len()];
+                let clone = desired.clone_of(name);
+                let promoted: bool = clone.is_some_and(|clone| clone.promotable);
+                AdminRequest::Move {
+                    name: clone.map_or(name, |it| &it.name).clone(),
+                    node: format!("n{to}"),
+                    promoted,
+                }
             }
             Command::Drill(which, to) => AdminRequest::Drill(
                 Some(resources[usize::from(which) % resources.len()].clone()),

@@ -195,7 +195,9 @@ impl World {
                 if !is_awaited && !machine.is_last(&act.key, number) {
                     return;
                 }
-                let mut is_well = fate == Fate::Well;
+                let lacks_dependency =
+                    act.task == Task::Start && self.now_ns < super::BEGIN_NS + self.upper.story.dependency_ns;
+                let mut is_well = fate == Fate::Well && !lacks_dependency;
                 if act.task == Task::MigrateTo {
                     is_well &= self.migrates(slot, &act);
                 } else if act.task == Task::MigrateFrom {

@@ -160,6 +160,8 @@ pub(crate) struct Story {
     pub(crate) refusing: u64,
     /// Nodes on which every resource dies right after its start.
     pub(crate) crashing: u64,
+    /// Every start fails for this long, because something that it needs is down.
+    pub(crate) dependency_ns: u64,
     /// After a crash of this node, its probes and stops of `r0` fail while there is trouble.
     pub(crate) corrupted_by_crash: Option<u8>,
     /// Nodes on which the tracks fail.
@@ -387,7 +389,7 @@ fn states(dice: &mut SplitMix, nodes: u8, watchdog_ms: u64) -> Vec<Arc<Desired>>
     first.cluster.stonith_watchdog_timeout_ms = watchdog_ms;
     first.cluster.grace_period_ms = [0, 100, 600][first.resources.len() % 3];
     first.cluster.stonith_timeout_ms = 2000;
-    first.cluster.operation_timeout_ms = 1000;
+    first.cluster.operation_timeout_ms = Some(1000);
     first.cluster.shutdown_lock = dice.permille(100);
     first.cluster.priority_fencing_delay_ms = if dice.permille(200) { dice.within(0, 500) } else { 0 };
     for resource in &mut first.resources {

@@ -67,8 +67,10 @@ pub(super) fn again(cluster: &mut TestCluster) -> Result<()> {
     let after = state(cluster)?;
     ensure!(before == after, "daemons and files were\n{before:?}\nand are now\n{after:?}");
     cluster.run(1, "ringbeat property set maintenance_mode=true")?;
-    let refused = cluster.run(CONTROL_NODE, &format!("{PLAY} | grep 'would end maintenance'"));
-    cluster.run(1, "ringbeat property set maintenance_mode=false").and(refused).map(drop)
+    let kept = cluster
+        .run(CONTROL_NODE, PLAY)
+        .and_then(|_| cluster.run(1, "ringbeat config show | grep 'maintenance_mode = true'"));
+    cluster.run(1, "ringbeat property unset maintenance_mode").and(kept).map(drop)
 }
 
 pub(super) fn upgrade(cluster: &mut TestCluster) -> Result<()> {

@@ -74,7 +74,7 @@ pub(super) struct Executor {
 impl Executor {
     pub(super) fn new(context: &NodeContext) -> Self {
         let mut own = Own::new(context.config.own, context.config.actions_max);
-        own.crash_loops.is_off = context.mutation == Mutation::CrashLoopIgnored;
+        own.crash_loops.mutation = context.mutation;
         own.traits.unread = context.unread;
         // A new witness runs nothing, or its daemon would not have started. It reports that it has gone, so it gets no action.
         own.traits.is_released = context.is_new_witness();

@@ -379,7 +379,7 @@ impl Own {
             task,
             role: record.role,
             depth: described.map_or(0, |found| found.depth),
-            timeout_ms: catalogue.timeout_ms(&resource, action, interval_ms),
+            timeout: catalogue.timeout(&resource, action, interval_ms, record.failed.is_none()),
             meta,
             fence,
             target: (task == Task::MigrateTo).then_some(order.target),

@@ -52,6 +52,10 @@ impl Executor {
         failed.map(|(key, _)| key)
     }
 
+    pub(crate) fn has_served(&self, key: &Key) -> bool {
+        self.own.crash_loops.has_served(key)
+    }
+
     /// The prepared starts that have begun, and that the other members have yet to learn of.
     pub(crate) fn unreported_starts(&self) -> &[PreparedStart] {
         &self.unreported

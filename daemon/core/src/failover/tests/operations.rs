@@ -35,7 +35,7 @@ fn what_runs_is_stopped_and_watched_as_it_is_configured_now() {
         .acts
         .iter()
         .filter(|(_, act)| act.task == Task::Stop)
-        .map(|(_, act)| act.timeout_ms)
+        .map(|(_, act)| act.timeout.ms())
         .collect();
     assert_eq!(stops, [120_000]);
 }

@@ -24,12 +24,12 @@ use crate::failover::{Failover, Member, Refresh};
 use crate::mutation::Mutation;
 use crate::node::messages::SilenceOrder;
 use crate::node::restart::RunningState;
+use crate::policy;
 use crate::policy::desired::{
     Desired, NoQuorumPolicy, OperationKind, OperationPhase, StoredOperation, known_operations,
 };
 use crate::policy::signal::SignalChange;
 use crate::state::{Standing, StoreCondition};
-use crate::{policy, protocol};
 
 const MS: u64 = 1_000_000;
 /// A request is cancelled if its node has not confirmed it by then.
@@ -307,6 +307,9 @@ impl AdminMachine {
             AdminRequest::RestartInstance(name, node) => {
                 (OperationKind::RestartResource(name.clone()), Some(node.clone()))
             }
+            AdminRequest::Move { name, node, promoted } => {
+                (OperationKind::Move { name: name.clone(), promoted: *promoted }, Some(node.clone()))
+            }
             AdminRequest::Silence(node, length_ms) => {
                 (OperationKind::Silence(*length_ms), Some(node.clone()))
             }
@@ -337,7 +340,7 @@ impl AdminMachine {
             facts.may_act() && facts.store.standing == Standing::Settled && !member.is_unconfirmed();
         let known = self.configured.as_deref().zip(facts.machine.status(facts.now_ns));
         let (desired, status) = known.filter(|_| is_ready).ok_or(RefusalReason::NotReady)?;
-        if facts.protocol < protocol::OPERATIONS {
+        if facts.protocol < operation.least_protocol() {
             return Err(RefusalReason::OlderRelease);
         }
         if self.journal.active().chain(self.journal.uncommitted()).count() >= ACTIVE_MAX {
@@ -368,6 +371,10 @@ impl AdminMachine {
                 return Err(RefusalReason::SelfFencing);
             }
             OperationKind::StopCluster => {}
+            OperationKind::Move { name, .. } if desired.primitives_of(name).is_empty() => {
+                return Err(RefusalReason::NoSuchResource);
+            }
+            OperationKind::Move { .. } => return Ok(operation),
             OperationKind::RestartResource(name) => {
                 let names = desired.primitives_of(name);
                 if names.is_empty() {
@@ -383,6 +390,7 @@ impl AdminMachine {
                 {
                     return Err(RefusalReason::NoInstance);
                 }
+                operation = super::plan_restart(operation, desired, &status);
             }
         }
         let unmanaged = targets.unmanaged();
@@ -399,9 +407,16 @@ impl AdminMachine {
     pub(crate) fn tick(&mut self, facts: &ClusterFacts<'_>) -> Option<Arc<Desired>> {
         self.recovery.iter_mut().for_each(|it| it.tick(facts));
         let is_ready = self.configured.is_some() && facts.may_act();
-        if is_ready && facts.protocol < protocol::OPERATIONS {
+        if is_ready {
             // An older coordinator would leave them in the notes, for a later one to carry out.
-            self.end_all(|it| !it.is_property, OperationPhase::Cancelled, facts.now_ns);
+            let is_unknown = |it: &StoredOperation| !it.is_property && facts.protocol < it.least_protocol();
+            self.end_all(is_unknown, OperationPhase::Cancelled, facts.now_ns);
+            // Two moves of one resource would pull it to two nodes.
+            let moves: Vec<StoredOperation> =
+                self.journal.active().filter(|it| it.is_move()).cloned().collect();
+            let is_superseded =
+                |it: &StoredOperation| moves.iter().any(|later| later.kind == it.kind && later.id > it.id);
+            self.end_all(is_superseded, OperationPhase::NotStarted, facts.now_ns);
         }
         for operation in self
             .journal
@@ -515,11 +530,13 @@ impl AdminMachine {
                     self.journal.advance(next, now_ns);
                 }
             } else if self.mutation == Mutation::StopUnawaited
-                && operation.phase.holds()
+                && operation.holds()
                 && !operation.stops_cluster()
             {
                 operation.phase = OperationPhase::Starting;
                 self.journal.advance(operation, now_ns);
+            } else if targets.awaits_primary(&operation, self.configured.as_deref(), now_ns - clock.busy_ns) {
+                continue;
             } else if let Some(next) = targets.advance(&operation, || &*plan, (is_held, has_timed_out)) {
                 self.journal.advance(next, now_ns);
             }
@@ -553,6 +570,9 @@ impl AdminMachine {
             OperationKind::StopCluster => OperationName::StopCluster,
             OperationKind::RestartResource(name) => {
                 OperationName::RestartResource(name.clone(), it.node.clone())
+            }
+            OperationKind::Move { name, .. } => {
+                OperationName::Move(name.clone(), it.node.clone().unwrap_or_default())
             }
             OperationKind::DrillMove(name) => {
                 OperationName::Drill(Some(name.clone()), it.node.clone().unwrap_or_default())

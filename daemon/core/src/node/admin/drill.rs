@@ -242,7 +242,8 @@ impl DrillStep<'_> {
                     .iter()
                     .filter_map(|operation| operation.timeout_ms)
                     .chain(whole.claim().map(|claim| claim.timeout_ms));
-                own_ms.fold(self.configured.cluster.operation_timeout_ms, u64::max)
+                let default_ms = whole.default_timeout_ms(crate::policy::desired::Action::Stop, true);
+                own_ms.fold(self.configured.cluster.operation_timeout_ms.unwrap_or(default_ms), u64::max)
             });
         // A demotion, a stop, a start and a promotion.
         let limit_ns: u64 =

@@ -24,6 +24,7 @@ mod keys;
 pub mod migration;
 mod node_change;
 mod phases;
+mod placement;
 mod precedence;
 mod progress;
 mod recovery;
@@ -42,6 +43,7 @@ pub(crate) use self::migration::withheld;
 pub use self::node_change::{
     LeaverError, NodeChange, change_progress, check_leaver, first_version, version_to_adopt,
 };
+pub use self::placement::{plan_restart, rehearse};
 pub use self::progress::{
     AdminOperation, AdminProgress, AdminRequest, FailureReason, HostAction, HostStep, OperationName,
     RecoveryCause, RefusalReason, Requester, WaitReason,

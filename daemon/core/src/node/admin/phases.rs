@@ -12,6 +12,9 @@ use crate::policy::status::{Instance, NodeState, Status};
 /// A phase is given up when no action has run for so long, in ns.
 const PHASE_TIMEOUT_NS: u64 = 60_000_000_000;
 
+/// An agent has set its promotion scores within this time of its last action, in ns.
+const SCORE_WAIT_NS: u64 = 12_000_000_000;
+
 /// The times of one phase on this coordinator.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PhaseClock {
@@ -54,10 +57,12 @@ impl<'a> TargetResources<'a> {
         member: Member<'a>,
     ) -> Self {
         let names = match &operation.kind {
-            OperationKind::RestartResource(name) => Some(desired.primitives_of(name)),
+            OperationKind::RestartResource(name) | OperationKind::Move { name, .. } => {
+                Some(desired.primitives_of(name))
+            }
             _ => None,
         };
-        Self { names, node: operation.node.clone(), desired, status, member }
+        Self { names, node: operation.node.clone().filter(|_| !operation.is_move()), desired, status, member }
     }
 
     fn has(&self, resource: &str) -> bool {
@@ -106,6 +111,40 @@ impl<'a> TargetResources<'a> {
         self.status.instances.iter().any(|it| it.in_flight.is_some() && self.is_online(it))
     }
 
+    /// Whether the operation has to last until the agents have set their scores, because its end would give the promoted role to
+    /// another node. No action has run for `idle_ns`.
+    pub(super) fn awaits_primary(
+        &self,
+        operation: &StoredOperation,
+        configured: Option<&Desired>,
+        idle_ns: u64,
+    ) -> bool {
+        let is_replica = |name: &String, node: &String| {
+            let mut instances =
+                self.status.instances.iter().filter(|it| it.resource == *name && it.node == *node);
+            instances.any(|it| it.role == Role::Unpromoted && it.failed.is_none() && self.is_online(it))
+        };
+        let would_demote = |desired: &Desired| {
+            let mut steps = crate::policy::plan(desired, self.status).steps.into_iter();
+            steps.any(|step| step.task == Task::Demote && step.resource.is_some_and(|name| self.has(&name)))
+        };
+        idle_ns < SCORE_WAIT_NS
+            && match operation.kind {
+                OperationKind::RestartResource(_) if operation.phase == OperationPhase::Starting => {
+                    operation.homes.iter().any(|(name, home)| is_replica(name, home))
+                }
+                OperationKind::Move { promoted: true, .. } => configured.is_some_and(would_demote),
+                _ => false,
+            }
+    }
+
+    /// Whether a move has reached its target.
+    fn has_arrived(&self, operation: &StoredOperation, promoted: bool) -> bool {
+        let mut there =
+            self.active().filter(|it| Some(&it.node) == operation.node.as_ref() && self.is_online(it));
+        there.any(|it| it.failed.is_none() && (!promoted || it.role == Role::Promoted))
+    }
+
     /// The operation in its next phase, if that has come. `is_held`: some restart holds resources stopped.
     pub(super) fn advance<'p>(
         &self,
@@ -130,6 +169,9 @@ impl<'a> TargetResources<'a> {
                 || plan.steps.iter().any(|it| matches!(it.task, Task::Fence | Task::Probe | Task::Start)));
         let mut next = operation.clone();
         next.phase = match &operation.kind {
+            OperationKind::Move { promoted, .. } if self.has_arrived(operation, *promoted) => Done,
+            OperationKind::Move { .. } if may_change => return None,
+            OperationKind::Move { .. } => NotStarted,
             _ if operation.phase.holds() && !is_stopped && may_change => return None,
             OperationKind::StopCluster if is_stopped => Stopped,
             OperationKind::StopCluster => Blocked,
@@ -147,6 +189,7 @@ impl<'a> TargetResources<'a> {
                 let running = self.running();
                 next.unstopped.retain(|node| self.active().any(|it| it.node == *node && self.is_online(it)));
                 next.running.clear();
+                next.places.clear();
                 if !next.unstopped.is_empty() {
                     NotStopped
                 } else if !running.is_empty() && operation.running.is_subset(&running) {
@@ -166,6 +209,7 @@ impl<'a> TargetResources<'a> {
         let unstopped = self.unstopped();
         AdminProgress::Waiting(match operation.phase {
             OperationPhase::Requested => WaitReason::Store,
+            _ if operation.is_move() => WaitReason::Actions,
             OperationPhase::Starting => {
                 let stopped: Vec<String> = operation.running.difference(&self.running()).cloned().collect();
                 if stopped.is_empty() { WaitReason::Actions } else { WaitReason::Start(stopped) }
@@ -189,6 +233,7 @@ pub(super) fn result(operation: &StoredOperation) -> AdminProgress {
             operation.unstopped.iter().map(|it| (name.clone(), it.clone())).collect(),
         ),
         (_, OperationPhase::Done) => return AdminProgress::Done,
+        (OperationKind::Move { .. }, _) => FailureReason::NotMoved,
         _ => FailureReason::NotStarted,
     })
 }

@@ -78,7 +78,7 @@ impl OverruledDrills {
 
     /// Ends them without waiting for a commit, so that no plan combines a drill with the later command.
     pub(super) fn cancel(&mut self, journal: &mut OperationJournal) {
-        if journal.active().any(StoredOperation::holds) {
+        if journal.active().any(|operation| operation.holds() || operation.is_move()) {
             self.add_all(journal);
         }
         self.0

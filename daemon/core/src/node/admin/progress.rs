@@ -15,6 +15,15 @@ pub enum AdminRequest {
     RestartResource(String),
     /// Restarts the instance of a clone on the node with this name.
     RestartInstance(String, String),
+    /// Moves a resource, group or clone to a node.
+    Move {
+        /// Its name.
+        name: String,
+        /// The name of the target.
+        node: String,
+        /// Only the promoted role moves.
+        promoted: bool,
+    },
     /// Probes a resource, group or clone again, or all, in one slot or all.
     Refresh(Option<String>, Option<u8>),
     /// Moves a resource to the node with this name and back; without one, empties the node for its fencing. The number is a digest of the
@@ -53,6 +62,7 @@ pub enum OperationName {
     StopCluster,
     StartCluster,
     RestartResource(String, Option<String>),
+    Move(String, String),
     Refresh,
     Recover,
     RotateKey,
@@ -73,6 +83,7 @@ impl From<&AdminRequest> for OperationName {
             AdminRequest::RestartInstance(name, node) => {
                 Self::RestartResource(name.clone(), Some(node.clone()))
             }
+            AdminRequest::Move { name, node, .. } => Self::Move(name.clone(), node.clone()),
             AdminRequest::Refresh(..) => Self::Refresh,
             AdminRequest::Drill(name, node, _) => Self::Drill(name.clone(), node.clone()),
             AdminRequest::AbortDrill => Self::Drill(None, String::new()),
@@ -247,6 +258,8 @@ pub enum FailureReason {
     NotStopped(Vec<(String, String)>),
     /// The resource may run, and does not.
     NotStarted,
+    /// The resource does not run on the target of its move.
+    NotMoved,
     /// The node has failed the test of a drill.
     TestFailed,
     /// The silence of this node has not begun, or the node has not returned in time.

@@ -82,7 +82,8 @@ impl ResourceReloads {
                     let operation = resource.operations.iter().find(|it| it.action == Action::ReloadAgent);
                     let timeout_ms = operation
                         .and_then(|it| it.timeout_ms)
-                        .unwrap_or(desired.cluster.operation_timeout_ms);
+                        .or(desired.cluster.operation_timeout_ms)
+                        .unwrap_or_else(|| resource.default_timeout_ms(Action::ReloadAgent, true));
                     let ((id, meta), signal) = (machine.reserve_action(&key), request.signal.clone());
                     self.running.insert(id, (question, key.clone()));
                     orders.push(ReloadOrder { id, key, resource, fence, meta, signal, timeout_ms });

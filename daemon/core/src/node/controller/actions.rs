@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::failover::on_death;
-use crate::failover::{Act, Ended, Key};
+use crate::failover::{Act, Ended, Key, Timeout};
 use crate::policy::desired::{Fence, Kind};
 use crate::policy::desired::{OnFail, Resource};
 use crate::policy::plan::Task;
@@ -36,7 +36,7 @@ pub fn timeout_ms_of(act: &Act) -> u64 {
     let is_stop = act.task == Task::Stop && act.resource.kind == Some(Kind::Service);
     let patience = act.resource.parameters.get("stop_patience_ms").filter(|_| is_stop);
     let patience_ms = patience.and_then(|value| value.text()?.parse::<u64>().ok()).unwrap_or(0);
-    act.timeout_ms.max(patience_ms.saturating_mul(2))
+    act.timeout.ms().max(patience_ms.saturating_mul(2))
 }
 
 /// Whether something serves after this task that did not before, here or on another node.
@@ -88,6 +88,13 @@ impl Actions {
     pub(super) fn late(&self, now_ns: u64) -> Vec<Act> {
         let late = self.running.values().filter(|running| running.waits && now_ns >= running.until_ns());
         late.map(|running| running.act.clone()).collect()
+    }
+
+    /// An action has been given the time that its agent advises.
+    pub(super) fn extend(&mut self, id: u64, timeout_ms: u64) {
+        if let Some(running) = self.running.get_mut(&id) {
+            running.act.timeout = Timeout::Default(timeout_ms);
+        }
     }
 
     /// Until when the actions may take, in ns; 0 if there are none.
@@ -143,7 +150,7 @@ mod tests {
             key: Key::of("web"),
             role: Role::Stopped,
             resource: Arc::default(),
-            timeout_ms: 300,
+            timeout: Timeout::Configured(300),
             depth: 0,
             meta: BTreeMap::new(),
             fence: Fence::Lease,

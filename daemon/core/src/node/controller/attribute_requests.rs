@@ -186,7 +186,7 @@ impl Controller {
         for node in absent.into_iter().filter(|node| desired.notes.find(Some(node), &name).is_some()) {
             let change =
                 AttributeChange { scope: AttributeScope::Node(node), name: name.clone(), value: None };
-            let remaining_ns: u64 = act.timeout_ms.saturating_mul(1_000_000);
+            let remaining_ns: u64 = act.timeout.ms().saturating_mul(1_000_000);
             self.request_attribute(AttributeRequest { id: None, action: Some(act.id), change, remaining_ns });
         }
     }

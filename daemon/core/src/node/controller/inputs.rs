@@ -33,6 +33,13 @@ pub enum ControllerInput {
     ActionEnded(ActionResult),
     /// This action has not begun within its permission, and asks for another.
     ActionLate(u64),
+    /// An action may take longer than its default timeout.
+    ActionExtended {
+        /// The action.
+        id: u64,
+        /// Its new timeout.
+        timeout_ms: u64,
+    },
     /// An agent sets an attribute, or deletes it.
     Attribute(AttributeRequest),
     /// The proposal that was made `from` this version has an answer, or could not be made.
@@ -97,6 +104,7 @@ impl Controller {
             }
             ControllerInput::ActionEnded(result) => self.action_ended(result, now_ns),
             ControllerInput::ActionLate(id) => self.retry(id),
+            ControllerInput::ActionExtended { id, timeout_ms } => self.actions.extend(id, timeout_ms),
             ControllerInput::Attribute(request) => self.request_attribute(request),
             ControllerInput::ProposalEnded { from, result: Ok(()) } => self.ledger.answer(from, now_ns),
             ControllerInput::ProposalEnded { result: Err(why), .. } => self.ledger.give_up(&why),

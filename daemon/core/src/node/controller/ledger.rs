@@ -278,5 +278,6 @@ fn phase_reason(operation: &StoredOperation) -> String {
         }
         OperationKind::Silence(_) => format!("{SILENCE_END_REASON}{node}, and restores the placement"),
         OperationKind::RestartResource(name) => format!("the restart of {name}"),
+        OperationKind::Move { name, .. } => format!("the move of {name} to {node}"),
     }
 }

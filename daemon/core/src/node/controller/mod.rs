@@ -281,10 +281,7 @@ impl Controller {
         self.watch_former_leases();
         let steps = self.checks.poll(now_ns);
         self.follow_checks(steps);
-        for resource in self.retries.due(&self.machine, self.desired.as_deref(), now_ns) {
-            tracing::info!(resource, "no node can run the resource: clearing its fail counts to try again");
-            self.give(Input::Cleanup { resource: Some(resource), slot: None });
-        }
+        self.run_retries();
         if self.machine.next_timeout().is_some_and(|at_ns| at_ns <= now_ns) {
             self.give(Input::Timeout);
         }

@@ -33,7 +33,7 @@ pub const ADDRESS: [&str; 15] = [
     "claim_calls_per_hour",
 ];
 /// All that a service can be told.
-pub const SERVICE_PARAMETERS: [&str; 16] = [
+pub const SERVICE_PARAMETERS: [&str; 17] = [
     "command",
     "check",
     "check_status",
@@ -42,6 +42,7 @@ pub const SERVICE_PARAMETERS: [&str; 16] = [
     "user",
     "group",
     "directory",
+    "runtime_directory",
     "environment",
     "stop_signal",
     "stop_patience_ms",

@@ -155,7 +155,11 @@ impl<'a> Check<'a> {
             self.fault("cluster", "migration_limit = 0 would block every live migration", hint);
         }
         let times = [
-            ("operation_timeout_ms", cluster.operation_timeout_ms, "an operation"),
+            (
+                "operation_timeout_ms",
+                cluster.operation_timeout_ms.unwrap_or(super::DEFAULT_TIMEOUT_MS),
+                "an operation",
+            ),
             ("stonith_timeout_ms", cluster.stonith_timeout_ms, "a fence agent"),
         ];
         for (name, _, who) in times.into_iter().filter(|(_, time_ms, _)| *time_ms == 0) {

@@ -13,6 +13,7 @@ mod built_in;
 mod check;
 mod claim;
 mod constraint;
+mod defaults;
 mod device;
 mod environment;
 mod instances;
@@ -46,6 +47,7 @@ pub use check::{
 };
 pub use claim::{CLAIM_CALLS_PER_HOUR, CLAIMS_MAX, ProviderClaim};
 pub use constraint::{Colocation, Discovery, Location, Order, OrderKind, ResourceSet};
+pub use defaults::{DEFAULT_STICKINESS, DEFAULT_TIMEOUT_MS, FAILURE_WINDOW_S, WINDOW_FAILURES_MAX};
 pub use device::{Device, FenceDevice, FenceLevel, Level};
 pub use environment::{ENVIRONMENT_BYTES_MAX, is_reserved_variable, is_variable_name};
 pub use instances::CLONE_INSTANCES_MAX;

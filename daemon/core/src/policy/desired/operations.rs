@@ -18,6 +18,13 @@ pub enum OperationKind {
     StopCluster,
     /// Stops a resource, group or clone, and lets it start again.
     RestartResource(String),
+    /// Moves a resource, group or clone to a node, and leaves it there without a constraint.
+    Move {
+        /// Its name.
+        name: String,
+        /// Only the promoted role moves.
+        promoted: bool,
+    },
     /// Moves a resource, a group or the promoted role of a clone to a node, and back.
     DrillMove(String),
     /// Empties a node, waits until it is fenced and has joined again, and moves its resources back.
@@ -74,7 +81,7 @@ pub struct StoredOperation {
     pub kind: OperationKind,
     /// How far it is.
     pub phase: OperationPhase,
-    /// Of a restart: only the clone's instance on this node. Of a drill: the node that is tested.
+    /// Of a restart: only the clone's instance on this node. Of a move: its target. Of a drill: the node that is tested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// Of a restart: the resources that ran when it began. Of a drill: those that move to its node.
@@ -83,7 +90,10 @@ pub struct StoredOperation {
     /// Of a restart: the nodes on which no stop was seen. Of a drill: its node, if that has failed the test.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unstopped: BTreeSet<String>,
-    /// Of a drill: the former node of each resource that it moves.
+    /// Of a restart: the nodes of each resource that it stops.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub places: BTreeMap<String, BTreeSet<String>>,
+    /// Of a restart: the node of each primary that it demotes. Of a drill: the former node of each resource that it moves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub homes: BTreeMap<String, String>,
     /// Of a drill: a digest of the configuration.
@@ -97,7 +107,7 @@ pub struct StoredOperation {
 impl StoredOperation {
     /// In the first phase that has an effect.
     pub fn new(id: u64, kind: OperationKind) -> Self {
-        let (running, unstopped, homes, digest) = Default::default();
+        let (running, unstopped, places, homes, digest) = Default::default();
         Self {
             id,
             kind,
@@ -105,6 +115,7 @@ impl StoredOperation {
             node: None,
             running,
             unstopped,
+            places,
             homes,
             digest,
             is_property: false,
@@ -131,7 +142,17 @@ impl StoredOperation {
 
     /// Whether it holds resources stopped.
     pub fn holds(&self) -> bool {
-        self.phase.holds() && !self.is_drill()
+        self.phase.holds() && !self.is_drill() && !self.is_move()
+    }
+
+    /// The first version of the daemons' messages whose builds all know it.
+    pub const fn least_protocol(&self) -> u8 {
+        if self.is_move() { crate::protocol::MOVES } else { crate::protocol::OPERATIONS }
+    }
+
+    /// Whether it is a `resource move`.
+    pub const fn is_move(&self) -> bool {
+        matches!(self.kind, OperationKind::Move { .. })
     }
 
     /// Whether it holds the whole cluster stopped.
@@ -147,7 +168,8 @@ impl StoredOperation {
                 OperationPhase::Stopping | OperationPhase::Blocked | OperationPhase::Starting
             );
         }
-        self.phase.holds() != self.is_property
+        let is_returning = self.phase == OperationPhase::Starting && !self.places.is_empty();
+        self.phase.holds() != self.is_property || is_returning
     }
 
     /// Makes the changes that the planner is to see.
@@ -177,7 +199,19 @@ impl StoredOperation {
                 }
             }
             OperationKind::StopCluster => desired.cluster.stop_all_resources = self.phase.holds(),
+            OperationKind::Move { name, promoted } => desired.locations.push(Location {
+                name: format!("move-{name}"),
+                resource: name.clone(),
+                node: self.node.clone(),
+                score: Some(Score::INFINITY),
+                role: promoted.then_some(Role::Promoted),
+                ..Location::default()
+            }),
+            OperationKind::RestartResource(_) if self.phase == OperationPhase::Starting => {
+                self.keep_places(desired);
+            }
             OperationKind::RestartResource(name) if self.node.is_some() => {
+                self.keep_places(desired);
                 let ban = desired.clone_around(name).map(|clone| Location {
                     name: format!("restart-{}", self.id),
                     resource: clone.to_owned(),
@@ -188,6 +222,7 @@ impl StoredOperation {
                 desired.locations.extend(ban);
             }
             OperationKind::RestartResource(name) => {
+                self.keep_places(desired);
                 let names = desired.primitives_of(name);
                 for resource in desired.resources.iter_mut().filter(|it| names.contains(&it.name)) {
                     resource.meta.target_role = Some(Role::Stopped);
@@ -195,6 +230,49 @@ impl StoredOperation {
             }
         }
     }
+
+    /// A stopped resource has lost its stickiness, so a preference of that size takes its place. Instances and primaries are kept from
+    /// the other nodes, because those would begin before the restart ends.
+    fn keep_places(&self, desired: &mut Desired) {
+        for (name, nodes) in &self.places {
+            let Some(resource) = desired.resources.iter().find(|it| it.name == *name) else { continue };
+            let stickiness = desired.effective_meta(resource).stickiness().max(super::DEFAULT_STICKINESS);
+            let location = match desired.clone_of(name) {
+                None => Location {
+                    name: format!("restart-{name}"),
+                    resource: name.clone(),
+                    node: nodes.first().cloned(),
+                    score: Some(stickiness),
+                    ..Location::default()
+                },
+                Some(clone) if clone.clone_max.is_some() => Location {
+                    name: format!("restart-{name}"),
+                    resource: clone.name.clone(),
+                    rule: Some(ban_outside(nodes.iter().map(String::as_str))),
+                    ..Location::default()
+                },
+                Some(_) => continue,
+            };
+            desired.locations.push(location);
+        }
+        for (name, home) in &self.homes {
+            desired.confine(name, home, "restart");
+        }
+    }
+}
+
+/// The rule that bans a resource from all nodes but these.
+fn ban_outside<'a>(nodes: impl Iterator<Item = &'a str>) -> Rule {
+    let is_other = |node: &str| {
+        let value = Some(node.into());
+        Condition::Attribute(AttributeTest {
+            name: "#uname".to_owned(),
+            is: Comparison::Ne,
+            value,
+            kind: None,
+        })
+    };
+    Rule { score: Some(Score::MINUS_INFINITY), all: nodes.map(is_other).collect(), ..Rule::default() }
 }
 
 impl Location {
@@ -209,21 +287,11 @@ impl Desired {
     pub(super) fn confine(&mut self, name: &str, node: &str, cause: &str) {
         let group = self.groups.iter().find(|it| it.members.iter().any(|member| member == name));
         let clone = self.clone_around(group.map_or(name, |it| &it.name));
-        let test = AttributeTest {
-            name: "#uname".to_owned(),
-            is: Comparison::Ne,
-            value: Some(node.into()),
-            kind: None,
-        };
         let ban = Location {
             name: format!("{cause} of {name}"),
             resource: clone.unwrap_or(name).to_owned(),
             role: clone.map(|_| Role::Promoted),
-            rule: Some(Rule {
-                score: Some(Score::MINUS_INFINITY),
-                all: vec![Condition::Attribute(test)],
-                ..Rule::default()
-            }),
+            rule: Some(ban_outside(std::iter::once(node))),
             ..Location::default()
         };
         self.locations.extend(self.resources.iter().any(|it| it.name == name).then_some(ban));
@@ -240,12 +308,19 @@ impl Desired {
     }
 
     /// A resource's meta attributes, with those of its template, group and clone, and the defaults.
-    pub(crate) fn effective_meta(&self, resource: &Resource) -> Meta {
+    pub fn effective_meta(&self, resource: &Resource) -> Meta {
         let group = self.groups.iter().find(|group| group.members.contains(&resource.name));
         let clone =
             self.clones.iter().find(|clone| clone.of == *group.map_or(&resource.name, |group| &group.name));
         let outer = [group.map(|group| &group.meta), clone.map(|clone| &clone.meta), Some(&self.defaults)];
         outer.into_iter().flatten().fold(self.whole(resource).meta.clone(), |meta, outer| meta.or(outer))
+    }
+
+    /// The clone that a resource is in.
+    pub fn clone_of(&self, resource: &str) -> Option<&super::Clone> {
+        let group = self.groups.iter().find(|group| group.members.iter().any(|member| member == resource));
+        let inner = group.map_or(resource, |group| group.name.as_str());
+        self.clones.iter().find(|clone| clone.of == inner)
     }
 
     /// The clone with this name, or of the resource or group with this name.

@@ -73,8 +73,9 @@ pub struct Properties {
     /// Live migrations at once on one node. `None`: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migration_limit: Option<u32>,
-    /// The longest an operation may take that does not say it itself, in ms.
-    pub operation_timeout_ms: u64,
+    /// The longest an operation may take that does not say it itself, in ms. `None`: what its agent advises.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation_timeout_ms: Option<u64>,
 
     /// A node that was lost so often is in standby, as long as there is another one that can run something. 0: however often.
     pub node_failure_threshold: u32,
@@ -140,7 +141,7 @@ impl Default for Properties {
             batch_limit: 0,
             node_action_limit: 0,
             migration_limit: None,
-            operation_timeout_ms: 20_000,
+            operation_timeout_ms: None,
             node_failure_threshold: 0,
             node_failure_timeout_ms: 600_000,
             shutdown_lock: false,

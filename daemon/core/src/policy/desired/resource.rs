@@ -108,7 +108,7 @@ pub struct Operation {
     /// Between two monitors, in ms. 0: it runs once, when it is needed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub interval_ms: u64,
-    /// The longest that it may take, in ms. Default: `[cluster]`'s `operation_timeout_ms`.
+    /// The longest that it may take, in ms. Default: `[cluster]`'s `operation_timeout_ms`, or else the agent's advice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// A monitor that runs in this role only. Default: whenever it is running.
@@ -146,10 +146,10 @@ pub enum OnFail {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Meta {
-    /// How much it wants to stay where it is. Default: 0 (1 for copies of a clone).
+    /// How much it wants to stay where it is. Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource_stickiness: Option<Score>,
-    /// After so many failures it leaves a node. Default: never, 0 too.
+    /// After so many failures it leaves a node. 0: never. Default: after a crash loop, or five failures in ten minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration_threshold: Option<u32>,
     /// Failures are forgotten so long after the last one, in ms. Default: never, 0 too.
@@ -190,6 +190,12 @@ pub struct Meta {
     /// How long another node must have been preferred before it moves there, in ms. Default: 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failback_delay_ms: Option<u64>,
+    /// False: only the monitors among its operations watch it. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_monitor: Option<bool>,
+    /// False: failed starts stand until a cleanup, even if they leave it without a node. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_failed_starts: Option<bool>,
 }
 
 /// What keeps a resource from running twice when its node is lost.
@@ -327,6 +333,8 @@ impl Meta {
             fence: self.fence.or(outer.fence),
             takeover_delay_ms: self.takeover_delay_ms.or(outer.takeover_delay_ms),
             failback_delay_ms: self.failback_delay_ms.or(outer.failback_delay_ms),
+            default_monitor: self.default_monitor.or(outer.default_monitor),
+            retry_failed_starts: self.retry_failed_starts.or(outer.retry_failed_starts),
         }
     }
 }

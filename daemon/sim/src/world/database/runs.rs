@@ -157,7 +157,7 @@ impl World {
         if run.action.is_none() && (is_cancelled || !is_present) {
             return;
         }
-        let until_ns: u64 = *run.until_ns.get_or_insert(now_ns + run.act.timeout_ms * MS);
+        let until_ns: u64 = *run.until_ns.get_or_insert(now_ns + run.act.timeout.ms() * MS);
         // A daemon that stands still notices no timeout, and finds the answer first when it goes on.
         if self.stands_still(slot) {
             run.until_ns = Some(until_ns + super::TICK_NS);

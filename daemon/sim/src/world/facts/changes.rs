@@ -103,9 +103,9 @@ impl World {
         changes.resources.extend(operation.homes.keys().cloned());
         match &operation.kind {
             OperationKind::StopCluster => changes.emptied = u64::MAX,
-            OperationKind::RestartResource(name) | OperationKind::DrillMove(name) => {
-                changes.resources.extend(desired.primitives_of(name))
-            }
+            OperationKind::RestartResource(name)
+            | OperationKind::Move { name, .. }
+            | OperationKind::DrillMove(name) => changes.resources.extend(desired.primitives_of(name)),
             OperationKind::DrillFencing => changes.emptied |= node,
             OperationKind::Silence(_) => {}
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use ringbeat_core::failover::Act;
 use ringbeat_core::policy::desired::{Desired, Fence, Kind, Meta, PlacementStrategy};
 use ringbeat_core::policy::plan::Task;
+use ringbeat_core::policy::score::Score;
 
 use super::clients;
 use super::single_active::{NOTICE_NS, is_availability_first};
@@ -96,12 +97,11 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         return None;
     }
     let (names, absent) = (related(desired, name), episode.impaired | episode.leaving | episode.dead);
+    let is_unsticky: bool = desired.defaults.resource_stickiness == Some(Score::ZERO);
     let may_move = if act.task == Task::Demote {
         may_lose_role(desired, name, &names)
     } else {
-        desired.defaults.resource_stickiness.is_none()
-            || names.len() > 1
-            || desired.locations.iter().any(|it| it.resource == name)
+        is_unsticky || names.len() > 1 || desired.locations.iter().any(|it| it.resource == name)
     };
     // As in Pacemaker, a lost node's resources are placed before clones, and can take an instance's capacity.
     let may_be_displaced = desired.cluster.placement_strategy != PlacementStrategy::Default
@@ -118,7 +118,7 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         .locations
         .iter()
         .any(|location| names.contains(&*location.resource) && location.node != Some(format!("n{slot}")));
-    let is_loose: bool = desired.defaults.resource_stickiness.is_none() || prefers_other;
+    let is_loose: bool = is_unsticky || prefers_other;
     let is_commanded: bool = names.iter().any(|name| changes.resources.contains(*name))
         || changes.emptied >> slot & 1 == 1
         || names.len() > 1 && changes.emptied & hosts != 0

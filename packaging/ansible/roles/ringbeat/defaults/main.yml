@@ -17,7 +17,5 @@ ringbeat_add_node_options: []
 # The text of the cluster configuration. It replaces all changes made with `ringbeat`, standby and bans included.
 # Empty: the configuration is left alone.
 ringbeat_configuration: ""
-# Apply it although that ends maintenance, which may start and stop resources.
-ringbeat_end_maintenance: false
 # How long resources may take to reach their configured state.
 ringbeat_apply_timeout: 5m

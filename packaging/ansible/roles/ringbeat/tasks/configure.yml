@@ -10,16 +10,6 @@
   changed_when: false
   no_log: true
 
-- name: Refuse to end maintenance
-  vars:
-    ringbeat_unmanaged: '(?m)^[^#\n]*\b(?:maintenance(?:_mode)?\s*=\s*true|is_managed\s*=\s*false)'
-  ansible.builtin.fail:
-    msg: The configuration would end maintenance. End it by hand first, or set ringbeat_end_maintenance.
-  when:
-    - not ringbeat_end_maintenance | bool
-    - ((ringbeat_store.stdout | from_json).value or '') | regex_findall(ringbeat_unmanaged) | length
-      > ringbeat_configuration | regex_findall(ringbeat_unmanaged) | length
-
 - name: Apply the cluster configuration
   ansible.builtin.command:
     cmd: >-

@@ -138,7 +138,7 @@ impl Own {
             task: Task::Probe,
             role: record.role,
             depth: 0,
-            timeout_ms: catalogue.timeout_ms(&resource, Action::Monitor, 0),
+            timeout: catalogue.timeout(&resource, Action::Monitor, 0, false),
             meta: self.metas.get(key).cloned().unwrap_or_default(),
             fence: catalogue.fence(&key.resource)?,
             target: None,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringbeat_common::view::View;
 
 use super::Own;
-use crate::failover::catalogue::{Catalogue, operation};
+use crate::failover::catalogue::Catalogue;
 use crate::failover::interface::{Act, PreparedStart};
 use crate::failover::message::{Key, Successor};
 use crate::policy::desired::{Action, Fence, Role};
@@ -24,7 +24,6 @@ impl Own {
         let is_busy = self.records.get(&key).is_some_and(|it| it.is_active() || it.in_flight.is_some());
         let may = !is_busy && !self.traits.is_leaving && catalogue.is_leased_address(&key.resource);
         let resource = catalogue.resource(&key.resource).filter(|_| may)?;
-        let timeout_ms = operation(resource, Action::Start, 0).and_then(|found| found.timeout_ms);
         let definition = catalogue.digest(&key.resource);
         self.last += 1;
         let act = Act {
@@ -34,7 +33,7 @@ impl Own {
             key,
             role: Role::Stopped,
             resource: Arc::clone(resource),
-            timeout_ms: timeout_ms.unwrap_or(catalogue.desired.cluster.operation_timeout_ms),
+            timeout: catalogue.timeout(resource, Action::Start, 0, false),
             depth: 0,
             meta: BTreeMap::new(),
             fence: Fence::Lease,
