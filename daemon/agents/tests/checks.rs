@@ -22,6 +22,8 @@ fn who_accepts_and_who_does_not() {
     let Some(stand) = stand() else { return };
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("its address");
+    assert_eq!(look(&stand, &Check::Tcp(address)).code, Code::TimedOut, "only the kernel has taken it");
+    std::thread::spawn(move || listener.incoming().collect::<Vec<_>>());
     assert_eq!(look(&stand, &Check::Tcp(address)).code, Code::Success);
     let nobody = SocketAddr::from(([127, 0, 0, 1], free_port()));
     assert_eq!(look(&stand, &Check::Tcp(nobody)).code, Code::NotRunning);
@@ -33,8 +35,14 @@ fn who_accepts_and_who_does_not() {
     let unix = Check::Unix(path.clone());
     assert_eq!(look(&stand, &unix).code, Code::NotRunning);
     let unix_listener = UnixListener::bind(&path).expect("a socket");
-    assert_eq!(look(&stand, &unix).code, Code::Success);
-    drop(unix_listener);
+    assert_eq!(look(&stand, &unix).code, Code::TimedOut);
+    // It keeps the first two connections open, and closes the third at once.
+    let server = std::thread::spawn(move || {
+        let kept: Vec<_> = unix_listener.incoming().take(2).collect();
+        drop((unix_listener.accept(), kept));
+    });
+    assert_eq!([(); 2].map(|()| look(&stand, &unix).code), [Code::Success; 2]);
+    server.join().expect("the server");
     assert_eq!(look(&stand, &unix).code, Code::NotRunning, "a socket that nobody listens at");
 }
 
@@ -108,6 +116,31 @@ fn a_pid_file_may_be_a_link_to_a_file_and_to_nothing_else() {
 }
 
 #[test]
+fn a_server_that_waits_for_data_before_it_accepts_is_checked_too() {
+    let Some(stand) = stand() else { return };
+    for (accepts, code) in [(1, Code::Success), (0, Code::TimedOut)] {
+        let server = format!(
+            "import socket, time\ns = socket.create_server(('127.0.0.1', 0))\ns.setsockopt(6, socket.TCP_DEFER_ACCEPT, 30)\n\
+             print(s.getsockname()[1], flush=True)\nkept = [s.accept() for _ in range({accepts})]\ntime.sleep(60)"
+        );
+        let mut python = std::process::Command::new("python3");
+        let Ok(mut server) = python.args(["-c", &server]).stdout(std::process::Stdio::piped()).spawn() else {
+            return;
+        };
+        let mut port = String::new();
+        std::io::BufRead::read_line(
+            &mut std::io::BufReader::new(server.stdout.take().expect("a pipe")),
+            &mut port,
+        )
+        .expect("its port");
+        let seen =
+            look(&stand, &Check::Tcp(format!("127.0.0.1:{}", port.trim()).parse().expect("an address"))).code;
+        server.kill().and_then(|()| server.wait()).expect("it ends");
+        assert_eq!(seen, code);
+    }
+}
+
+#[test]
 fn a_server_that_goes_is_missed_within_milliseconds() {
     let Some(stand) = stand() else { return };
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -116,8 +149,8 @@ fn a_server_that_goes_is_missed_within_milliseconds() {
     order.every = Some(Every { interval: Duration::from_millis(2), failures: 2 });
     let id = order.id;
     stand.agents.order(order);
+    listener.accept().expect("the first check");
     assert_eq!(stand.outcome(id).code, Code::Success);
-    // Its queue is full after 128 connections, unless somebody takes them.
     listener.set_nonblocking(true).expect("a socket");
     let end = Instant::now() + Duration::from_millis(500);
     while Instant::now() < end {

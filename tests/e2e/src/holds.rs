@@ -137,7 +137,7 @@ fn move_after_drill(ctx: &Ctx, interrupts: bool) -> Result<()> {
         )?;
         wait("the drill has ended", || Ok(client(&n1)?.detailed_failover()?.operations.is_empty()))?;
     }
-    ringbeat(&n1, &format!("resource move db {} --wait", runs_on(&n1, "db")?.concat()), 0)?;
+    ringbeat(&n1, &format!("resource move db {} --keep --wait", runs_on(&n1, "db")?.concat()), 0)?;
     let text = finish(drill, 5)?;
     ctx.step(&text);
     ensure!(text.contains(if interrupts { "interrupted" } else { "a later command" }), "{text}");

@@ -71,7 +71,9 @@ fn places_are_those_of_pacemaker() {
             }
             let (desired, status) = cluster(seed, menu);
             assert_eq!(desired.check(&[]), [], "{title}");
-            let ours = plan(&desired, &status);
+            let mut imported = desired.clone();
+            imported.set_pacemaker_defaults();
+            let ours = plan(&imported, &status);
             let theirs = simulate(&title, &desired, &status);
             let own = places(&ours);
             count += 1;

@@ -57,7 +57,9 @@ fn run(case: &Path) -> String {
         table.remove("explain").map(|names| Vec::<String>::deserialize(names).unwrap()).unwrap_or_default();
     let status =
         Status::deserialize(status).unwrap_or_else(|error| panic!("{}: status: {error}", case.display()));
-    let desired = match Desired::deserialize(table) {
+    // Most cases are about one rule of Pacemaker's planner, and are shortest with its defaults.
+    let has_own_defaults = table.remove("own_defaults").is_some();
+    let mut desired = match Desired::deserialize(table) {
         Ok(desired) => desired,
         Err(error) => return format!("refused: {}\n", error.to_string().trim_end()),
     };
@@ -65,6 +67,9 @@ fn run(case: &Path) -> String {
     let faults = desired.check(&nodes);
     if !faults.is_empty() {
         return faults.iter().fold(String::new(), |text, fault| text + &format!("fault: {fault}\n"));
+    }
+    if !has_own_defaults {
+        desired.set_pacemaker_defaults();
     }
     let first = plan(&desired, &status);
     let mut out = first.to_string();

@@ -111,6 +111,11 @@ fn leased_paf(number: u64) -> Seed {
     seed(4 * number + 1)
 }
 
+/// Nothing but the scores keeps the primary where it is.
+fn unsticky_paf(number: u64) -> Seed {
+    leased_paf(number).edit(0, Desired::set_pacemaker_defaults)
+}
+
 fn fenced_pgsql(number: u64) -> Seed {
     seed(4 * number + 2)
 }
@@ -191,7 +196,7 @@ caught! {
     doubted_agent_heard: acknowledged by DoubtedAgentHeard in leased_pgsql;
     absent_score_kept: acknowledged by AbsentScoreKept in leased_pgsql;
     early_election: acknowledged by EarlyElection in stalled_paf;
-    permanent_score_kept: needless_stop by PermanentScoreKept in leased_paf;
+    permanent_score_kept: needless_stop by PermanentScoreKept in unsticky_paf;
     lost_primary_shown: service by LostPrimaryShown in leased_pgsql;
     last_instance_assumed: last_instance by LastInstanceAssumed in leased_pgsql;
     hung_primary_awaited: service by HungPrimaryAwaited in leased_paf;

@@ -58,7 +58,8 @@ fn seed(number: u64) -> Seed {
             ));
         }
     }
-    for command in [Command::Refresh, Command::RestartInstance] {
+    let moved = Command::Move(dice.next() as u8, dice.index(nodes.into()) as u8);
+    for command in [Command::Refresh, Command::RestartInstance, moved] {
         let at_ns = (times[dice.index(times.len())] + dice.within(0, 900 * MS) - 600 * MS).max(2000 * MS);
         let deed = Deed::Command(dice.index(nodes.into()) as u8, command);
         seed.story.deeds.extend(dice.permille(300).then_some((at_ns, deed)));
@@ -69,6 +70,8 @@ fn seed(number: u64) -> Seed {
 /// A service is moved by hand during a maintenance, and any node may crash around the end of that.
 fn moved_by_hand(number: u64) -> Seed {
     let mut seed = Seed::quiet(number, 3, FENCED)
+        // If its former node is lost before the probe, it may run twice for all that the cluster knows, and is stopped.
+        .edit(0, |it| it.defaults.resource_stickiness = Some(ringbeat_core::policy::Score::ZERO))
         .edit(1, |it| it.cluster.maintenance_mode = true)
         .edit(2, |it| it.cluster.maintenance_mode = false);
     seed.story.deeds =

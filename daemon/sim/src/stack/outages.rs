@@ -33,7 +33,7 @@ fn configuration(dice: &mut SplitMix, nodes: u8) -> Desired {
     }
     desired.defaults.resource_stickiness = dice.permille(800).then(|| Score::new(50));
     let cluster = &mut desired.cluster;
-    (cluster.stonith_timeout_ms, cluster.operation_timeout_ms) = (2000, 1000);
+    (cluster.stonith_timeout_ms, cluster.operation_timeout_ms) = (2000, Some(1000));
     cluster.grace_period_ms = [0, 600, 3000][dice.index(3)];
     cluster.stonith_enabled = dice.permille(550);
     if dice.permille(if nodes == 2 { 400 } else { 100 }) {

@@ -22,7 +22,8 @@ fn pair(number: u64, resources: &str) -> Seed {
     let stonith_enabled = seed.dice.permille(500);
     seed.plan.trouble_ns = 9000 * MS;
     seed.edit(0, |desired| {
-        desired.cluster = Properties { stonith_enabled, operation_timeout_ms: 2000, ..Properties::default() };
+        desired.cluster =
+            Properties { stonith_enabled, operation_timeout_ms: Some(2000), ..Properties::default() };
         desired.fence_devices.clear();
     })
 }

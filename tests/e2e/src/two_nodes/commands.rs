@@ -114,15 +114,20 @@ pub(super) fn repairs(ctx: &mut Ctx) -> Result<()> {
         ("property set grace-period=1s stonith-action=off", 0, "is stored"),
         ("resource defaults set resource-stickiness=100", 0, "is stored"),
         ("resource add db ocf:heartbeat:Dummy state=/run/db --wait", 0, "db - n1 started"),
-        ("resource show db", 0, "interval_ms = 10000, timeout_ms = 20000"),
+        ("resource show db", 0, "heartbeat:Dummy"),
         ("resource set db --op stop:timeout=1s --check", 0, "stop 1s (advised: 20s)"),
-        ("resource add web ocf:heartbeat:Dummy --clone --no-default-ops --wait", 0, "no recurring monitor"),
+        (
+            "resource add web ocf:heartbeat:Dummy --clone --no-default-ops --wait",
+            0,
+            "default_monitor = false",
+        ),
         ("resource restart web-clone n2", 0, "then start web"),
         ("resource restart db n1", 1, "not a clone"),
         ("node maintenance --all --wait", 0, "is stored"),
         ("resource disable db --wait", 5, "not as requested: db is started on n1"),
         ("resource enable db --wait", 0, "is stored"),
-        ("resource move db n2 --wait", 5, "not as requested: db is started on n1"),
+        ("resource move db n2 --wait", 5, "db cannot move to n2"),
+        ("resource move db n2 --keep --wait", 5, "not as requested: db is started on n1"),
         ("resource clear db", 0, "is stored"),
     ] {
         expect(&lab, &line.replace("AGENT", &fence.agent().to_string_lossy()), code, part)?;
