@@ -319,6 +319,10 @@ fn another_rule(ctx: &mut Ctx) -> Result<()> {
     all_quorate(&lab)?;
     let n1 = lab.node("n1")?;
     let plain = std::fs::read_to_string(n1.etc().join("ringbeat.toml"))?;
+    wait("n1 has stored the rule in force", || {
+        let stored = std::fs::read_to_string(n1.var().join("electorate"));
+        Ok(stored.is_ok_and(|text| text.contains("[configuration]")))
+    })?;
     for rule in ["wait_for_all = true", "auto_tie_breaker = true"] {
         ctx.step(rule);
         let mut ear = Ear::on(&lab.node("n2")?)?;
