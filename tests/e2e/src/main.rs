@@ -60,6 +60,7 @@ mod locks;
 mod login_sessions;
 mod long_timeouts;
 mod memory;
+mod misbehaviour;
 mod mistakes;
 mod monitoring;
 mod moves;
@@ -83,6 +84,7 @@ mod releases;
 mod reload;
 mod reload_links;
 mod resets;
+mod resource_defaults;
 mod resource_reload;
 mod restarts;
 mod ring_links;
@@ -308,6 +310,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         survivor::TESTS,
         restarts::TESTS,
         series::TESTS,
+        misbehaviour::TESTS,
+        resource_defaults::TESTS,
         promotion::TESTS,
         leased_primary::TESTS,
         leased_unit::TESTS,

@@ -144,8 +144,6 @@ impl Cluster {
 [cluster]
 maintenance_mode = {is_in_maintenance}
 priority_fencing_delay_ms = 200
-[defaults]
-resource_stickiness = 100
 {maintenance}
 [[resource]]
 name = "address"
