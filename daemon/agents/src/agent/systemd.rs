@@ -64,14 +64,14 @@ const NO_JOB: [&str; 4] = [
     "org.freedesktop.systemd1.LoadFailed",
 ];
 
-/// A unit that dies within this time of its start or of its last death has failed, even if systemd restarts it.
+/// A unit that dies during its start, or within this time of its last death, has failed, even if systemd restarts it.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 /// How often a unit with `Restart=` has died, as far as that was seen.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnitDeaths {
     count: u32,
-    /// Its start or its last death; none if that was before this daemon.
+    /// Its last death, if this daemon has seen one since its start.
     last: Option<Instant>,
 }
 
@@ -265,7 +265,8 @@ async fn attempt(
             );
             return Err((Code::Generic, why));
         };
-        deaths.set(Some(next));
+        // A server that systemd has brought back after its first death is healthy, however soon that came.
+        deaths.set(Some(if action == Action::Start { UnitDeaths { last: None, ..next } } else { next }));
     }
     let state = systemd.settled(unit).await?;
     match (action, state.as_str()) {
