@@ -143,7 +143,6 @@ impl Cluster {
             r#"# change {number}
 [cluster]
 maintenance_mode = {is_in_maintenance}
-priority_fencing_delay_ms = 200
 {maintenance}
 [[resource]]
 name = "address"
