@@ -10,9 +10,7 @@
 //!
 //! Deliberately not here: heartbeats, whose frames have a least version of their own; and the text of the desired state.
 
-/// The first version with administrative operations.
-pub const OPERATIONS: u8 = 8;
-/// The first version in which a move is one of them.
+/// The first version in which a move is an administrative operation.
 pub const MOVES: u8 = 9;
 
 /// A span of versions.
@@ -25,12 +23,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// What this build speaks. Version 2 tells how far live migrations have come. With 3 the digest of what was looked for counts
-    /// numbered copies, and a member can be left to its watchdog. With 4 long changes of the state are packed.
-    /// With 5 every member waits out the grace period before it counts a lost node as reset by its watchdog. With 6
-    /// the coordinator sends standby plans. With 7 members report when an absent node may last have rejoined. With 8 all
-    /// members follow stored administrative operations, and questions to members are typed. With 9 they follow moves too.
-    pub const OWN: Self = Self { oldest: 1, newest: 9 };
+    /// What this build speaks. Release 0.5.0 speaks 8.
+    pub const OWN: Self = Self { oldest: 8, newest: 9 };
 
     /// Whether there is a version that both speak.
     pub const fn meet(self, other: Self) -> bool {

@@ -35,7 +35,7 @@ fn a_gate_that_was_opened_in_another_view_is_ignored() {
     let mut controller = Controller::new(config, Mutation::None);
     let view = |epoch| View::new(epoch, 0, 1, 5000, 1);
     let status = ViewStatus { quorate: Some(true), is_silent: true, ..ViewStatus::default() };
-    controller.handle(ToController::Regular { view: view(4), status, protocol: 4 }, 0);
+    controller.handle(ToController::Regular { view: view(4), status, protocol: 8 }, 0);
     let mut changes = |epoch| {
         let before = format!("{:?}", controller.machine());
         controller.handle(ToController::Address { id: 0, result: Ok(AddressState::Open(view(epoch))) }, 0);

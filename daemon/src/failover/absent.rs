@@ -24,18 +24,29 @@ impl AbsentFile {
         Self(state.join("absent"))
     }
 
-    /// What cannot be read names no node, which costs at most a fencing.
-    pub(super) fn read(&self, store: &StateNow) -> StoredAbsence {
+    /// Also returns the request to replace a list of release 0.2.0, which could not say when it ceased to hold.
+    pub(super) fn read(&self, store: &StateNow) -> (StoredAbsence, Option<MainMessage>) {
         let text = StateFile::durable(&self.0).text();
-        let ids = text.lines().filter_map(|line| line.trim().parse::<usize>().ok());
-        let ids = ids.filter(|id| store.condition.role.is_sole && (1..=NODES_MAX).contains(id));
-        StoredAbsence {
-            store_view: store.last_view,
-            report: serde_json::from_str(&text)
-                .map(|it: Content| it.report)
-                .ok()
-                .or(text.is_empty().then(StoredReport::default)),
-            off: ids.fold(0, |set, id| set | 1 << (id - 1)),
+        let stored = |report: StoredReport| StoredAbsence { store_view: store.last_view, report };
+        if text.trim().is_empty() {
+            return (stored(StoredReport::default()), None);
+        }
+        if let Ok(ids) = text.split_whitespace().map(str::parse).collect::<Result<Vec<usize>, _>>() {
+            let slots = ids.iter().filter(|id| (1..=NODES_MAX).contains(id)).fold(0, |set, id| set | 1 << (id - 1));
+            let view = store.last_view.filter(|_| store.condition.role.is_sole);
+            let report = view.map(|view| StoredReport::of_fenced(view, slots)).unwrap_or_default();
+            return (stored(report.clone()), Some(self.write(report)));
+        }
+        match serde_json::from_str(&text) {
+            Ok(Content { report }) => (stored(report), None),
+            Err(error) => {
+                tracing::error!(
+                    %error,
+                    file = %self.0.display(),
+                    "cannot read which nodes are off, so an absent node may be fenced; delete the file"
+                );
+                (stored(StoredReport::default()), None)
+            }
         }
     }
 
@@ -54,11 +65,14 @@ mod tests {
     #[test]
     fn the_list_of_release_0_2_0_counts_on_a_sole_survivor_only() {
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("absent"), "0\n3\n64\n65\nn2\n").unwrap();
+        std::fs::write(folder.path().join("absent"), "0\n3\n64\n65\n").unwrap();
         let (file, mut store) = (AbsentFile::new(folder.path()), StateDoor::without_ring().now());
-        assert_eq!(file.read(&store).off, 0);
+        let view = ringbeat_common::view::View::new(7, 0, 1, 5000, 1);
+        store.last_view = Some(view);
+        assert_eq!(file.read(&store).0.report, StoredReport::default());
         store.condition.role.is_sole = true;
-        assert_eq!(file.read(&store).off, 1 << 63 | 0b100);
-        assert_eq!(file.read(&store).report, None, "it is replaced in the first view");
+        let (stored, replacement) = file.read(&store);
+        assert_eq!(stored.report, StoredReport::of_fenced(view, 1 << 63 | 0b100));
+        assert!(replacement.is_some());
     }
 }

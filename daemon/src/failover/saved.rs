@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ringbeat_common::view::View;
-use ringbeat_core::failover::SavedState;
 use ringbeat_core::node::restart::{CheckState, RestartState, RunningState};
 use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_core::policy::desired::NotifyState;
@@ -31,8 +30,8 @@ struct GracefulRestart {
     incarnation: u64,
     until_ns: u64,
     store: StoreRole,
-    failover: SavedState,
-    /// Decoded apart, so that what a later release has added to it cannot cost the rest.
+    /// These two are decoded apart, so that one that cannot be read does not cost the rest.
+    failover: serde_json::Value,
     #[serde(default)]
     controller: Option<serde_json::Value>,
     #[serde(default)]
@@ -57,8 +56,11 @@ impl RestartFiles {
         let checks = StateFile::volatile(RuntimeFile::Attributes.beside(control));
         let text: String = restart.text();
         let is_removed: bool = restart.remove();
-        let Content { running, graceful } =
-            if is_removed { serde_json::from_str(&text).unwrap_or_default() } else { Content::default() };
+        let Content { running, graceful } = if is_removed && !text.is_empty() {
+            decoded(serde_json::from_str(&text), restart.path()).unwrap_or_default()
+        } else {
+            Content::default()
+        };
         let mut state = RestartState {
             running,
             checks: parse_checks(&checks.text()).unwrap_or_default(),
@@ -70,7 +72,7 @@ impl RestartFiles {
             Some(graceful) if boot_ns() >= graceful.until_ns => state.running.attributes.clear(),
             Some(graceful) if graceful.incarnation == incarnation => {
                 store = graceful.store;
-                state.failover = Some(graceful.failover);
+                state.failover = decoded(serde_json::from_value(graceful.failover), restart.path());
                 match graceful.controller.map(serde_json::from_value).transpose() {
                     Ok(controller) => state.controller = controller.unwrap_or_default(),
                     Err(error) => {
@@ -113,7 +115,7 @@ impl RestartFiles {
         until_ns: u64,
     ) {
         self.save_checks(checks, until_ns);
-        let graceful = failover.map(|failover| GracefulRestart {
+        let graceful = failover.and_then(|it| serde_json::to_value(it).ok()).map(|failover| GracefulRestart {
             incarnation: self.incarnation,
             until_ns,
             store,
@@ -134,6 +136,13 @@ impl RestartFiles {
     }
 }
 
+fn decoded<T>(result: serde_json::Result<T>, file: &Path) -> Option<T> {
+    if let Err(error) = &result {
+        tracing::error!(%error, file = %file.display(), "cannot read what the previous daemon saved; this start is like one after a crash");
+    }
+    result.ok()
+}
+
 fn parse_checks(text: &str) -> Option<CheckState> {
     let (_, text) =
         text.split_once('\n').filter(|(until_ns, _)| until_ns.parse().is_ok_and(|it: u64| boot_ns() < it))?;
@@ -150,6 +159,8 @@ fn parse_checks(text: &str) -> Option<CheckState> {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_core::failover::SavedState;
+
     use super::*;
 
     /// A later release has to read this too.

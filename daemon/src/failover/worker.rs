@@ -148,8 +148,12 @@ impl Worker {
         if let Some(newest) = &stored {
             worker.former_options = former_options(&newest.desired, &store.history);
         }
+        let (absent, write) = worker.absent.read(&store);
+        if let Some(write) = write {
+            worker.main.send(write);
+        }
         let found = Inheritance {
-            absent: worker.absent.read(&store),
+            absent,
             stored,
             resources: worker.runner.left(),
             addresses: inherited,

@@ -27,7 +27,7 @@ use super::load::{LoadError, Loaded, Tried, chain};
 use super::pins::Pins;
 use super::relay::FrameRelay;
 use super::stub::XdpStub;
-use super::test_table::{TestTable, support_flag};
+use super::test_table::TestTable;
 use super::timer_thread::TimerThread;
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
 use crate::agreed::digest_of;
@@ -315,7 +315,7 @@ impl KernelPlane {
         if adopted.is_some_and(|(_, until_ns)| boot_ns() >= until_ns) {
             return Err(self.too_late());
         }
-        self.node.word(0, offset_of!(Node, flags)).store(u64::from(support_flag()), Ordering::SeqCst);
+        self.node.word(0, offset_of!(Node, flags)).store(u64::from(ringbeat_common::frame::flags::ANSWERS_TESTS), Ordering::SeqCst);
         self.node.word(0, offset_of!(Node, incarnation)).store(incarnation, Ordering::SeqCst);
         Ok(())
     }

@@ -202,7 +202,7 @@ impl Plane {
 
     /// The row and the flags that frames carry from now on.
     pub fn say(&self, heard: u64, flags: u8) {
-        either!(self, plane => plane.say(heard, flags | test_table::support_flag()))
+        either!(self, plane => plane.say(heard, flags | ringbeat_common::frame::flags::ANSWERS_TESTS))
     }
 
     /// The main loop has run.

@@ -23,7 +23,7 @@ use super::lease::{LeaseCells, LeaseMemory};
 use super::link_set::LinkSet;
 use super::load::LoadError;
 use super::table::Table;
-use super::test_table::{TestTable, support_flag};
+use super::test_table::TestTable;
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
 use crate::plane::probe::{Book, ProbeSchedule};
 use crate::sockets::LinkSockets;
@@ -92,7 +92,7 @@ impl SocketPlane {
     pub fn open(&mut self, incarnation: u64) -> Result<(), LoadError> {
         self.gates.as_mut().map_or(Ok(()), KernelGates::register)?;
         let mut table = self.shared.table();
-        table.node.flags |= u64::from(support_flag());
+        table.node.flags |= u64::from(ringbeat_common::frame::flags::ANSWERS_TESTS);
         table.node.incarnation = incarnation;
         Ok(())
     }

@@ -2,18 +2,11 @@
 
 use std::sync::atomic::AtomicU64;
 
-use ringbeat_common::frame::flags;
 use ringbeat_common::lease::Words as _;
 use ringbeat_common::test_session::{ROW_WORDS, TEST_ROWS, TestRow, TestRows, header};
-use ringbeat_core::protocol::Versions;
 
 use super::lease::LeaseCells;
 use crate::sys::mapped::Mapped;
-
-/// The flag by which heartbeats say that this node answers test probes. A lab's daemon that plays an older build omits it.
-pub(super) fn support_flag() -> u8 {
-    if crate::protocol::versions().newest < Versions::OWN.newest { 0 } else { flags::ANSWERS_TESTS }
-}
 
 /// Where the table lies.
 pub enum TestTable {

@@ -312,7 +312,7 @@ impl Worker {
                 Output::Group(output) => self.tell_groups(output),
                 // A witness has too little memory to pack a change.
                 Output::Store(record) => {
-                    self.state.store.write(record, self.machine.replica().may_pack() && !self.is_witness)
+                    self.state.store.write(record, !self.is_witness)
                 }
                 Output::Pending(entry) => self.failover.tell(FailoverMessage::Pending(entry)),
                 Output::Committed(entry) => self.failover.tell(FailoverMessage::Committed(entry)),

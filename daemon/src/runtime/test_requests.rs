@@ -122,10 +122,6 @@ impl Runtime {
             return Some("the node is not reachable".to_owned());
         }
         let said = plane.slot(newest.id, slot).flags as u8;
-        if said & (flags::GONE | flags::LEAVING) != 0 {
-            return Some("its ringbeatd has stopped".to_owned());
-        }
-        (said & flags::ANSWERS_TESTS == 0)
-            .then(|| "its ringbeatd is too old to answer test probes; upgrade that node".to_owned())
+        (said & (flags::GONE | flags::LEAVING) != 0).then(|| "its ringbeatd has stopped".to_owned())
     }
 }

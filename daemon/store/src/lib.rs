@@ -95,7 +95,7 @@ impl Store {
 
     /// Has a record written. The next one is to wait until [`Store::take_written`] has said that this one is.
     ///
-    /// With `may_pack` long changes are packed, and builds that do not know that refuse the file from then on.
+    /// With `may_pack` long changes are packed.
     pub fn write(&self, record: Record, may_pack: bool) {
         // The thread lives as long as this.
         self.orders.send(Order { record, may_pack });

@@ -75,25 +75,25 @@ parameters = {{ command = ["/bin/sleep", "100000"] }}
 /// The address of the configuration stays where it is, what is planned in a cluster of two builds is carried out, and the
 /// new messages are spoken once everybody knows them.
 fn one_at_a_time(ctx: &mut Ctx) -> Result<()> {
-    let lab = of_build(ctx, (1, 1))?;
+    let lab = of_build(ctx, (8, 8))?;
     let held = holder(&lab)?;
     let prober = Prober::watch(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
     prober.wait_for_answer(PATIENCE)?;
     let nodes: Vec<Node<'_>> = lab.nodes().collect();
     for (done, node) in nodes.iter().enumerate() {
-        upgrade(node, (1, Versions::OWN.newest))?;
+        upgrade(node, (8, Versions::OWN.newest))?;
         ensure!(status(node)?.adopted.is_some(), "{} took nothing over", node.name());
         all_up(&lab)?;
         whole(&lab)?;
-        let spoken = if done + 1 == nodes.len() { Versions::OWN.newest.into() } else { 1 };
+        let spoken = if done + 1 == nodes.len() { Versions::OWN.newest.into() } else { 8 };
         wait(&format!("all speak version {spoken}"), || {
             let all = nodes.iter().map(status).collect::<Result<Vec<_>>>()?;
             Ok(all.iter().all(|it| it.ring.state == "operational" && it.ring.protocol == spoken))
         })?;
         let hint =
             status(node)?.warnings.iter().any(|warning| warning.contains("finish the rolling upgrade"));
-        ensure!(hint == (spoken == 1), "{:?}", status(node)?.warnings);
-        // Long enough to be packed, once all can read that.
+        ensure!(hint == (spoken == 8), "{:?}", status(node)?.warnings);
+        // Long enough to be packed.
         apply(node, &(service(done) + &"# a comment\n".repeat(1000)))?;
         let resource = format!("round-{done}");
         wait("what was planned runs", || Ok(runs_on(node, &resource)?.len() == 1))?;
@@ -127,7 +127,7 @@ fn what_runs_stays(ctx: &mut Ctx) -> Result<()> {
     for node in lab.nodes() {
         let other = lab.nodes().find(|other| other.name() != node.name()).context("another node")?;
         let mut ear = Ear::on(&other)?;
-        upgrade(&node, (1, 1))?;
+        upgrade(&node, (8, 8))?;
         ensure!(status(&node)?.adopted.is_some(), "{} took nothing over", node.name());
         all_up(&lab)?;
         whole(&lab)?;
@@ -152,24 +152,24 @@ fn what_runs_stays(ctx: &mut Ctx) -> Result<()> {
 
 /// A build that has no version in common with the others shares no view with them, and they go on.
 fn too_far_apart(ctx: &mut Ctx) -> Result<()> {
-    let lab = of_build(ctx, (1, 2))?;
+    let lab = of_build(ctx, (8, 9))?;
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
     n3.stop(PATIENCE)?;
-    n3.start(&StartOptions { speaks: Some((3, 4)), ..StartOptions::default() })?;
+    n3.start(&StartOptions { speaks: Some((10, 11)), ..StartOptions::default() })?;
     n3.wait_ready(PATIENCE)?;
     wait("both sides say so", || {
         let says = |node: &Node<'_>, what: &str| -> Result<bool> {
             Ok(status(node)?.warnings.iter().any(|warning| warning.contains(what)))
         };
-        Ok(says(&n1, "n3 supports protocol versions 3 to 4 and this node 1 to 2")?
-            && says(&n3, "n1 supports protocol versions 1 to 2 and this node 3 to 4")?)
+        Ok(says(&n1, "n3 supports protocol versions 10 to 11 and this node 8 to 9")?
+            && says(&n3, "n1 supports protocol versions 8 to 9 and this node 10 to 11")?)
     })?;
     let [here, there] = [status(&n1)?, status(&n3)?];
     ensure!(!there.quorate, Broken("n3 is quorate".to_owned()));
     ensure!(here.quorate && here.view.is_some_and(|view| view.members.len() == 2), "n1 and n2 do not go on");
     holder(&lab)?;
     n3.stop(PATIENCE)?;
-    n3.start(&StartOptions { speaks: Some((2, 3)), ..StartOptions::default() })?;
+    n3.start(&StartOptions { speaks: Some((9, 10)), ..StartOptions::default() })?;
     whole(&lab)?;
     lab.down()
 }
@@ -180,7 +180,7 @@ fn state_of_a_later_build(ctx: &mut Ctx) -> Result<()> {
     const WORD: &str = "node_failure_threshold";
     let lab = Lab::up(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
     let of_before = StartOptions {
-        speaks: Some((1, 1)),
+        speaks: Some((8, 8)),
         env: vec![("RINGBEAT_LAB_UNKNOWN".to_owned(), WORD.to_owned())],
         ..StartOptions::default()
     };
@@ -225,7 +225,7 @@ fn state_of_a_later_build(ctx: &mut Ctx) -> Result<()> {
 
 /// A service that may run only where clients are reached goes on, though its node's new daemon has not looked yet.
 fn keeps_what_it_reaches(ctx: &mut Ctx) -> Result<()> {
-    let lab = of_build(ctx, (1, 2))?;
+    let lab = of_build(ctx, (8, 9))?;
     let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
     let desired = "[[reach]]\nname = 'clients'\naddresses = ['10.78.0.250']\n\
         [[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', 'infinity'] }\n\
@@ -236,7 +236,7 @@ fn keeps_what_it_reaches(ctx: &mut Ctx) -> Result<()> {
     wait("it runs on n2", || Ok(runs_on(&n1, "web")? == ["n2"]))?;
     quiet();
     let since = client(&n1)?.stats()?.events_told;
-    upgrade(&n2, (1, 2))?;
+    upgrade(&n2, (8, 9))?;
     all_up(&lab)?;
     quiet();
     let events = client(&n1)?.events(Some(since), None)?;

@@ -6,17 +6,13 @@ use ringbeat_core::failover::inspection::{Finding, Input, MemberQuery, MemberReq
 use ringbeat_core::node::admin::ReloadResults;
 use ringbeat_core::node::controller::ControllerInput;
 use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::protocol;
 
 use super::{FailoverNode, JobOwner, NodeOutput};
 use crate::{legacy, members};
 
 impl FailoverNode {
     /// Asks all members. Returns the number in [`NodeOutput::Answers`]; none if too many questions are open, or this one is too long.
-    pub fn ask(&mut self, mut request: MemberRequest, now_ns: u64) -> Option<u64> {
-        if self.controller.machine().member().protocol() < protocol::OPERATIONS {
-            request = MemberRequest::Validate(legacy::encode(request));
-        }
+    pub fn ask(&mut self, request: MemberRequest, now_ns: u64) -> Option<u64> {
         self.inspection.ask(&request, now_ns)
     }
 

@@ -87,7 +87,7 @@ impl Wishes {
     /// All members have reported.
     pub(super) fn send_cleanups(&mut self, context: &NodeContext, outputs: &mut OutputQueue) {
         for (refresh, is_sent) in &mut self.refreshes {
-            if context.protocol >= crate::protocol::OPERATIONS && !std::mem::replace(is_sent, true) {
+            if !std::mem::replace(is_sent, true) {
                 outputs.submit(context, Message::Refresh(refresh.clone()));
             }
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::interface::Timeout;
-use super::message::{COPIES_SOUGHT, Definition, Key, Record, Staleness, Version};
+use super::message::{Definition, Key, Record, Staleness, Version};
 use super::news::News;
 use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
 use crate::policy::hold::ResourceHold;
@@ -27,8 +27,6 @@ pub(super) struct Catalogue {
     pub(super) leased_primaries: Vec<Key>,
     /// Those, and the systemd units that the lease protects.
     pub(super) leased_agents: Vec<Key>,
-    /// All members forget the failures of a resource whose definition has changed.
-    pub(super) clears_corrected: bool,
 }
 
 /// What a node carries orders out by.
@@ -64,7 +62,7 @@ struct Entry {
 }
 
 impl Catalogue {
-    pub(super) fn new(version: Version, desired: Arc<Desired>, is_pair: bool, protocol: u8) -> Self {
+    pub(super) fn new(version: Version, desired: Arc<Desired>, is_pair: bool) -> Self {
         let templates: BTreeMap<&str, &Resource> =
             desired.templates.iter().map(|template| (template.name.as_str(), template)).collect();
         let grouped = |group: &str| desired.groups.iter().find(|found| found.name == group);
@@ -108,7 +106,7 @@ impl Catalogue {
             (whole.meta.is_managed, whole.meta.maintenance) = (meta.is_managed, Some(is_maintained));
             if !matches!(whole.kind, Some(Kind::Address | Kind::Service)) {
                 foreign.add(whole.name.as_bytes());
-                if let Some(copies) = unique.get(&whole.name).filter(|_| protocol >= COPIES_SOUGHT) {
+                if let Some(copies) = unique.get(&whole.name) {
                     // Each of them is looked for by its number.
                     foreign.add(&copies.unwrap_or(0).to_le_bytes());
                 }
@@ -127,7 +125,6 @@ impl Catalogue {
             resources.insert(found.name.clone(), entry);
         }
         let has_fenced = resources.values().any(|entry| entry.fence == Fence::Required);
-        let clears_corrected = protocol >= crate::protocol::OPERATIONS;
         let leased_primaries: Vec<Key> = desired.leased_primaries().map(Key::of).collect();
         let leased_agents: Vec<Key> = desired.leased_agents().map(Key::of).collect();
         Self {
@@ -136,7 +133,6 @@ impl Catalogue {
             has_fenced,
             leased_primaries,
             leased_agents,
-            clears_corrected,
             foreign: foreign.0,
             is_pair,
             desired,
@@ -391,7 +387,7 @@ pub(super) fn is_migratable(key: &Key, catalogue: &Catalogue) -> bool {
     own == Some(true) || is_inheritable(&catalogue.desired)
 }
 
-pub(super) fn is_inheritable(desired: &Desired) -> bool {
+fn is_inheritable(desired: &Desired) -> bool {
     let outer = desired.groups.iter().map(|it| &it.meta).chain(desired.clones.iter().map(|it| &it.meta));
     let templates = desired.templates.iter().map(|it| &it.meta);
     outer.chain(templates).chain([&desired.defaults]).any(|meta| meta.allow_migrate == Some(true))
@@ -436,7 +432,7 @@ mod tests {
     fn meta(text: &str) -> Meta {
         let web = "[[resource]]\nname = \"web\"\nkind = \"service\"\n";
         let desired = Arc::new(toml::from_str(&format!("{text}{web}")).expect("TOML"));
-        let catalogue = Catalogue::new(Version::default(), desired, false, COPIES_SOUGHT);
+        let catalogue = Catalogue::new(Version::default(), desired, false);
         catalogue.resource("web").expect("it is there").meta.clone()
     }
 

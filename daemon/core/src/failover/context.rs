@@ -72,9 +72,9 @@ impl NodeContext {
         context
     }
 
-    /// A cluster configuration as the present nodes and protocol interpret it.
+    /// A cluster configuration as the present nodes interpret it.
     pub(super) fn index(&self, version: Version, desired: Arc<Desired>) -> Arc<Catalogue> {
-        Arc::new(Catalogue::new(version, desired, self.config.is_pair, self.protocol))
+        Arc::new(Catalogue::new(version, desired, self.config.is_pair))
     }
 
     /// The same desired state means something else now.

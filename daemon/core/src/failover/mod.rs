@@ -268,13 +268,13 @@ impl Failover {
         self.pending_fencings().filter(|(slot, by, _)| *by != self.context.config.own || slot == by)
     }
 
-    /// How long this node may feed its watchdog after its lease has run out, in ms. 0 beside an older build, which would not wait for it.
+    /// How long this node may feed its watchdog after its lease has run out, in ms.
     pub fn watchdog_extension_ms(&self) -> u64 {
         let known = self
             .context
             .catalogue
             .as_ref()
-            .filter(|_| !self.source().has_old_member() && self.context.partial.is_none());
+            .filter(|_| self.context.partial.is_none());
         known.map_or(0, |known| watchdog::extension_ms(&known.desired.cluster))
     }
 

@@ -7,7 +7,6 @@ use super::catalogue::Catalogue;
 use super::message::{Key, Staleness, Version};
 use crate::policy::desired::Desired;
 use crate::policy::status::{Changed, Instance, NodeState, Status};
-use crate::protocol::Versions;
 
 impl Status {
     /// Marks what runs as the coordinator will once `after` has replaced `before`: to be restarted, or to be reloaded.
@@ -18,7 +17,7 @@ impl Status {
         reloadable: &BTreeMap<String, BTreeMap<String, Vec<String>>>,
     ) {
         let [before, after] = [before, after].map(|desired| {
-            Catalogue::new(Version::default(), Arc::new(desired.clone()), self.pair, Versions::OWN.newest)
+            Catalogue::new(Version::default(), Arc::new(desired.clone()), self.pair)
         });
         // A lost node cannot be probed for what is new or managed again, and may be fenced for that.
         for node in self.nodes.iter_mut().filter(|it| it.state == NodeState::Unclean) {

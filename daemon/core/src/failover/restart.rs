@@ -66,7 +66,7 @@ impl Failover {
         let SavedStatus { absent: mut facts, members, quorum_lost_ns, former_definitions } = status.save(own);
         facts.extend(records.into_iter().map(|(key, record)| Fact::Record(own, key, record)));
         SavedState {
-            report: StoredReport::with_marks(context.view, own, facts),
+            report: StoredReport::new(context.view, facts),
             members: StoredReport::new(context.view, members),
             had_quorum,
             quorum_lost_ns,
@@ -81,7 +81,7 @@ impl Failover {
             saved.clone();
         let mut records: Vec<(Key, Record)> = Vec::new();
         let mut absent: Vec<Fact> = Vec::new();
-        for fact in report.read().unwrap_or_default().1 {
+        for fact in report.read().1 {
             match fact {
                 Fact::Record(slot, key, record) if slot == self.context.config.own => {
                     records.push((key, record))
@@ -92,7 +92,7 @@ impl Failover {
         self.executor.restore(SavedResources { records, crash_loops, had_quorum }, self.context.mutation);
         self.status.restore(SavedStatus {
             absent,
-            members: members.read().unwrap_or_default().1,
+            members: members.read().1,
             quorum_lost_ns,
             former_definitions,
         });

@@ -32,7 +32,10 @@ impl Failover {
                 ExecutorInput::ViewEnded
             }
             Input::Quorum { quorate } => return self.set_quorum(quorate),
-            Input::Speak { protocol } => return self.set_protocol(protocol),
+            Input::Speak { protocol } => {
+                self.context.protocol = protocol;
+                return;
+            }
             Input::Nodes { peers, is_pair, is_two_node } => {
                 return self.set_nodes(peers, is_pair, is_two_node);
             }
@@ -252,7 +255,7 @@ impl Failover {
         self.feed_executor(ExecutorInput::ViewBegan);
 
         let mut facts: Vec<Fact> =
-            self.executor.report(&self.context, before.members, self.status.merged_view(&self.context));
+            self.executor.report(&self.context, before.members, self.status.merged_view());
         facts.extend(self.status.report(&self.context, self.now_ns));
         let mut parts = facts.chunks(FACTS_MAX).peekable();
         while let Some(part) = parts.next() {
@@ -268,15 +271,6 @@ impl Failover {
         self.feed_status(StatusInput::QuorumChanged);
         self.feed_coordinator(CoordinatorInput::QuorumDecided { was_quorate });
         self.feed_executor(ExecutorInput::QuorumChanged);
-    }
-
-    fn set_protocol(&mut self, protocol: u8) {
-        if self.context.protocol != protocol {
-            self.context.protocol = protocol;
-            self.context.catalogue_anew();
-            self.feed_coordinator(CoordinatorInput::ContextChanged(News::Fact));
-            self.feed_executor(ExecutorInput::ProtocolChanged);
-        }
     }
 
     fn set_nodes(&mut self, peers: BTreeMap<u8, Peer>, is_pair: bool, is_two_node: bool) {

@@ -217,7 +217,7 @@ impl Replication {
                     .push_back(Output::Supervisor(ToSupervisor::RingFormed { view, stamp_ns: self.now_ns }));
                 self.groups.regular(view.members);
                 self.replica.set_outvoted(status.has_survivor_outside);
-                self.update_replica(state::Input::Regular { view, protocol });
+                self.update_replica(state::Input::Regular { view });
             }
             srp::Output::Lost { view } => {
                 self.counters.lost += 1;

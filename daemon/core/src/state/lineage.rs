@@ -6,9 +6,6 @@
 const MARK: u64 = 0x52_45_43 << 40;
 const SECONDS: u64 = (1 << 40) - 1;
 
-/// From this [version](crate::protocol) on, all members of a merge order stores by their recoveries.
-pub const RECOVERY_PROTOCOL: u8 = 5;
-
 /// When the state was last recovered, in seconds since 1970; 0 if never.
 pub(super) const fn recovered_s(lineage: u64) -> u64 {
     if lineage & !SECONDS == MARK { lineage & SECONDS } else { 0 }

@@ -3,13 +3,10 @@
 use ringbeat_common::view::View;
 
 use super::entry::Place;
-use super::lineage::{RECOVERY_PROTOCOL, recovered, recovered_s};
+use super::lineage::{recovered, recovered_s};
 use super::wire::Tell;
 use crate::membership::electorate::Electorate;
 use crate::mutation::Mutation;
-
-/// From this [version](crate::protocol) on, a recovery under other voters takes the vote from earlier stores.
-const SUPERSEDING_PROTOCOL: u8 = 7;
 
 /// Who votes.
 #[derive(Clone, Debug)]
@@ -105,7 +102,7 @@ pub(super) struct Merge {
 /// The rule.
 pub(super) fn merge(
     tells: &[(u8, Tell)],
-    (view, protocol): (&View, u8),
+    view: &View,
     voters: &Voters,
     mutation: Mutation,
 ) -> Result<Merge, Short> {
@@ -117,8 +114,7 @@ pub(super) fn merge(
         let is_later = |other: &Tell| {
             other.electorate != tell.electorate && recovered_s(other.lineage) > recovered_s(tell.lineage)
         };
-        protocol >= SUPERSEDING_PROTOCOL
-            && tell.recovery_s.is_none()
+        tell.recovery_s.is_none()
             && tells.iter().any(|(_, other)| is_later(other))
     };
     let votes = |tell: &Tell| {
@@ -141,8 +137,7 @@ pub(super) fn merge(
         (false, Some(lineage)) => tell.lineage == lineage,
         (false, None) => true,
     };
-    let knows_recoveries = protocol >= RECOVERY_PROTOCOL;
-    let recovery = |tell: &Tell| if knows_recoveries { recovered_s(tell.lineage) } else { 0 };
+    let recovery = |tell: &Tell| recovered_s(tell.lineage);
     let counting = || tells.iter().filter(|(_, tell)| counts(tell));
     let top = if mutation == Mutation::FirstWins {
         counting().next()

@@ -125,14 +125,13 @@ use thiserror::Error;
 
 pub use self::condition::StoreCondition;
 pub use self::entry::{Change, Entry, History, OWN_AUTHOR, Origin, Place, Record};
-pub use self::lineage::RECOVERY_PROTOCOL;
 pub use self::merge::Short;
 use self::merge::Voters;
 pub use self::proposals::Outcome;
 use self::proposals::Proposals;
 use self::stay::Stay;
 pub use self::wire::is_of_state;
-use self::wire::{Acknowledged, Message, PACKING};
+use self::wire::{Acknowledged, Message};
 use crate::limits::{
     STATE_HISTORY_BYTES_MAX, STATE_PIECE, STATE_PROPOSALS_MAX, STATE_TEXT_MAX, STATE_VALUE_MAX,
 };
@@ -185,8 +184,6 @@ pub enum Input {
     Regular {
         /// Its view.
         view: View,
-        /// The [version](crate::protocol) of messages that all members speak.
-        protocol: u8,
     },
     /// The ring is in a transitional configuration until the next regular one.
     Transitional,
@@ -297,7 +294,6 @@ pub struct Replica {
     is_sole_on_disk: bool,
     /// A sole survivor outside the view may go on alone, so this store's vote does not count in it.
     is_outvoted: bool,
-    may_pack: bool,
     stay: Stay,
     /// Of two nodes: the other one cannot have gone on without this life.
     is_abreast: bool,
@@ -342,8 +338,7 @@ impl Replica {
             record,
             writing: None,
             is_dirty: false,
-            may_pack: false,
-            stay: Stay::new(View::NONE, 0),
+            stay: Stay::new(View::NONE),
             company: View::NONE,
             fenced: View::NONE,
             recovered: (View::NONE, 0),
@@ -356,7 +351,7 @@ impl Replica {
     /// Takes one input.
     pub fn handle(&mut self, input: Input) {
         match input {
-            Input::Regular { view, protocol } => self.begin(view, protocol),
+            Input::Regular { view } => self.begin(view),
             Input::Transitional => self.stay.is_over = true,
             Input::Deliver { from, bytes } => self.deliver(from, bytes),
             Input::Stored => self.stored(),
@@ -458,12 +453,6 @@ impl Replica {
         self.record.has_vote.then_some(self.record.place.view)
     }
 
-    /// Whether the disk may get changes [packed](Entry::packed): all voters were seen together with builds that read that, and no older one
-    /// since. Until then this node may yet have to go back to the build before.
-    pub const fn may_pack(&self) -> bool {
-        self.may_pack
-    }
-
     /// Whether the disk has yet to say that something is durable.
     pub const fn is_writing(&self) -> bool {
         self.writing.is_some()
@@ -476,7 +465,7 @@ impl Replica {
 
     fn submit(&mut self, message: &Message, safe: bool) {
         self.outputs.push_back(Output::Submit {
-            bytes: message.to_bytes(&self.stay.view, self.stay.protocol >= PACKING),
+            bytes: message.to_bytes(&self.stay.view),
             safe,
         });
     }

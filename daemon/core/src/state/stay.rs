@@ -11,8 +11,8 @@ use super::arrival::Arrival;
 use super::entry::{Place, Record};
 use super::lineage::recovered_s;
 use super::merge::{Merge, Short, Voters, merge};
-use super::wire::{Acknowledged, Message, PACKING, Piece, Tell};
-use super::{Outcome, Output, RECOVERY_PROTOCOL, Replica, Standing};
+use super::wire::{Acknowledged, Message, Piece, Tell};
+use super::{Outcome, Output, Replica, Standing};
 use crate::limits::STATE_PIECES_AHEAD;
 use crate::mutation::Mutation;
 
@@ -20,8 +20,6 @@ use crate::mutation::Mutation;
 #[derive(Clone, Debug)]
 pub(super) struct Stay {
     pub(super) view: View,
-    /// What its members speak.
-    pub(super) protocol: u8,
     pub(super) standing: Standing,
     /// A transitional configuration has begun.
     pub(super) is_over: bool,
@@ -43,10 +41,9 @@ pub(super) struct Stay {
 }
 
 impl Stay {
-    pub(super) fn new(view: View, protocol: u8) -> Self {
+    pub(super) fn new(view: View) -> Self {
         Self {
             view,
-            protocol,
             standing: if view.is_some() { Standing::Merging } else { Standing::Apart },
             is_over: false,
             tells: Vec::new(),
@@ -97,8 +94,8 @@ impl Stay {
 
 impl Replica {
     /// A view begins: all tell what they have.
-    pub(super) fn begin(&mut self, view: View, protocol: u8) {
-        self.stay = Stay::new(view, protocol);
+    pub(super) fn begin(&mut self, view: View) {
+        self.stay = Stay::new(view);
         self.proposals.begin_anew();
         if let Some((_, electorate)) = self.next.take_if(|(config, _)| view.config() == *config)
             && electorate != self.voters.electorate
@@ -110,8 +107,6 @@ impl Replica {
         if self.voters.other().is_some_and(|other| view.has(other)) {
             self.company = view;
         }
-        let has_all = self.voters.is_all(self.voters.sum(|slot| view.has(slot)));
-        self.may_pack = protocol >= PACKING && (self.may_pack || has_all);
         self.goes_alone();
         self.tell();
     }
@@ -122,7 +117,7 @@ impl Replica {
         let has_vote = has_vote && !self.is_outvoted;
         // A reboot would bring the role back. Of two nodes, every majority has this store anyway.
         let is_sole = is_sole || self.is_sole_on_disk && !self.voters.is_pair();
-        let recovery_s = self.recovery_s.filter(|_| self.stay.protocol >= RECOVERY_PROTOCOL);
+        let recovery_s = self.recovery_s;
         let tell =
             Tell { place, version, lineage, life, electorate, has_vote, is_sole, is_abreast, recovery_s };
         self.submit(&Message::Tell(tell), false);
@@ -171,7 +166,7 @@ impl Replica {
     /// All have told.
     fn merge(&mut self) {
         let merged =
-            merge(&self.stay.tells, (&self.stay.view, self.stay.protocol), &self.voters, self.mutation);
+            merge(&self.stay.tells, &self.stay.view, &self.voters, self.mutation);
         let merge = match merged {
             Ok(merge) => merge,
             Err(short) => return self.stay.standing = Standing::Short(short),

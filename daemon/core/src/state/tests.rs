@@ -17,7 +17,6 @@ struct Nodes {
     pieces: usize,
     /// Of all messages.
     bytes: usize,
-    protocol: u8,
     mutation: Mutation,
 }
 
@@ -33,7 +32,6 @@ impl Nodes {
             stuck: 0,
             pieces: 0,
             bytes: 0,
-            protocol: PACKING,
             mutation: Mutation::None,
         };
         nodes.replicas = (0..count).map(|slot| nodes.born(slot)).collect();
@@ -57,7 +55,7 @@ impl Nodes {
         let view = View::new(self.epoch, members[0], set, 5, 1);
         for slot in members {
             self.replicas[usize::from(*slot)].handle(Input::Transitional);
-            self.replicas[usize::from(*slot)].handle(Input::Regular { view, protocol: self.protocol });
+            self.replicas[usize::from(*slot)].handle(Input::Regular { view });
         }
         self.turn(members);
         view
@@ -136,45 +134,16 @@ fn a_change_is_committed_once_a_majority_has_it() {
 }
 
 #[test]
-fn long_changes_are_packed_once_all_can_read_that() {
+fn long_changes_are_packed() {
     static LONG: [u8; 3 * STATE_PIECE] = [b'x'; 3 * STATE_PIECE];
-    let sent = |protocol| {
-        let mut nodes = Nodes { protocol, ..Nodes::new(3) };
-        nodes.replicas[0] = Replica::new(Config::new(0, 1, nodes.electorate.clone()), Record::default());
-        nodes.view(&[0, 1, 2]);
-        nodes.view(&[0, 1]);
-        nodes.propose(0, &LONG, &[0, 1]);
-        nodes.view(&[0, 1, 2]);
-        assert!((0..3).all(|slot| nodes.value(slot).as_deref() == Some(&LONG)));
-        nodes.bytes
-    };
-    assert!(sent(PACKING - 1) > 2 * LONG.len(), "proposed, and given to who lagged");
-    assert!(sent(PACKING) < LONG.len() / 10);
-}
-
-#[test]
-fn no_disk_is_packed_while_the_last_old_build_is_only_away() {
-    let mut nodes = Nodes::new(3);
-    let (old, all) = (PACKING - 1, [0, 1, 2]);
-    let packs = [(old, 3), (PACKING, 2), (PACKING, 3), (PACKING, 2), (old, 2)].map(|(protocol, members)| {
-        nodes.protocol = protocol;
-        nodes.view(&all[..members]);
-        nodes.replicas[0].may_pack()
-    });
-    assert_eq!(packs, [false, false, true, true, false]);
-}
-
-#[test]
-fn a_packed_change_on_its_way_is_sent_anew_when_an_old_build_joins() {
-    static LONG: [u8; 9000] = [b'x'; 9000];
     let mut nodes = Nodes::new(3);
     nodes.replicas[0] = Replica::new(Config::new(0, 1, nodes.electorate.clone()), Record::default());
     nodes.view(&[0, 1, 2]);
-    let number = nodes.propose(0, &LONG, &[]);
-    nodes.protocol = PACKING - 1;
+    nodes.view(&[0, 1]);
+    nodes.propose(0, &LONG, &[0, 1]);
     nodes.view(&[0, 1, 2]);
-    assert!(nodes.is_committed(0, number) && nodes.bytes > LONG.len());
-    assert!(nodes.disks.iter().all(|disk| disk.history.entries().len() == 1));
+    assert!((0..3).all(|slot| nodes.value(slot).as_deref() == Some(&LONG)));
+    assert!(nodes.bytes < LONG.len() / 10, "proposed, and given to the node that lagged");
 }
 
 #[test]

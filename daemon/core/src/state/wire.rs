@@ -23,9 +23,6 @@ use super::packing::{pack, unpack};
 use crate::limits::STATE_PIECE;
 use crate::membership::electorate::Electorate;
 
-/// From this [version](crate::protocol) on a build reads what is packed.
-pub(super) const PACKING: u8 = 4;
-
 const VERSION: u8 = 1;
 const TELL: u8 = 16;
 const GIVE: u8 = 17;
@@ -114,13 +111,13 @@ pub(super) enum Message {
 
 impl Message {
     /// As bytes.
-    pub(super) fn to_bytes(&self, view: &View, may_pack: bool) -> Bytes {
+    pub(super) fn to_bytes(&self, view: &View) -> Bytes {
         let flag = |is: bool, flag: u8| if is { flag } else { 0 };
         let plain = match self {
             Self::Give(piece) | Self::Propose { piece, .. } => &piece.bytes[..],
             Self::Tell(_) | Self::Acknowledge(_) => &[],
         };
-        let packed = if may_pack { pack(plain) } else { None };
+        let packed = pack(plain);
         let body = packed.as_deref().unwrap_or(plain);
         let (kind, flags) = match self {
             Self::Tell(tell) => {
@@ -270,9 +267,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_said_is_read(message in message(), words in any::<[u64; 3]>(), may_pack: bool) {
+        fn what_is_said_is_read(message in message(), words in any::<[u64; 3]>()) {
             let view = View { epoch: words[0], members: words[1], rest: words[2] };
-            let bytes = message.to_bytes(&view, may_pack);
+            let bytes = message.to_bytes(&view);
             prop_assert!(is_of_state(&bytes));
             prop_assert_eq!(Message::from_bytes(bytes), Some((view, message)));
         }

@@ -407,8 +407,7 @@ impl World {
         let addresses = inherited(&machine.host.entries(), |ifindex| machine.host.interface_name(ifindex));
         let absent = StoredAbsence {
             store_view: node.replica().last_view(),
-            report: Some(node.disk.absent.clone()),
-            off: 0,
+            report: node.disk.absent.clone(),
         };
         let read = read_as(&self.upper.story, slot, self.calm.is_some());
         let stored =

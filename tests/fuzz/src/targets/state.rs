@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use ringbeat_common::view::View;
 use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::protocol::Versions;
 use ringbeat_core::state::{Change, Config, Input, Outcome, Output, Place, Record, Replica};
 
 use crate::steps::{put, steps};
@@ -74,7 +73,6 @@ impl Node {
         self.give(Input::Transitional);
         self.give(Input::Regular {
             view: View::new(epoch, 0, members, 5000, 1),
-            protocol: Versions::OWN.newest,
         });
     }
 

@@ -28,7 +28,7 @@ pub(crate) enum CoordinatorInput<'a> {
     },
     /// The context has a new cluster configuration.
     Configured(News),
-    /// The nodes, the protocol or the calendar have changed.
+    /// The nodes or the calendar have changed.
     ContextChanged(News),
     /// The ring has delivered a message of this node.
     Delivered(&'a Message),

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::interface::{Outbox, Timer};
 use crate::failover::catalogue::Catalogue;
-use crate::failover::message::{Message, Order, STANDBY_PLANS, StandbyPlan, Successor};
+use crate::failover::message::{Message, Order, StandbyPlan, Successor};
 use crate::failover::status::{PlanState, StatusSource};
 use crate::policy::desired::Role;
 use crate::policy::plan::{Step, Task};
@@ -103,7 +103,7 @@ impl Takeovers {
             .peers
             .keys()
             .any(|slot| source.context.view.has(*slot) && source.cannot_read(*slot));
-        if source.context.protocol < STANDBY_PLANS || !source.context.quorate || !is_read || !is_idle {
+        if !source.context.quorate || !is_read || !is_idle {
             return;
         }
         if !catalogue.has_leased_address() {

@@ -64,7 +64,6 @@ pub(crate) enum ExecutorInput<'a> {
     Reported,
     ViewEnded,
     QuorumChanged,
-    ProtocolChanged,
     /// The context has a new cluster configuration.
     Configured {
         before: Option<&'a Catalogue>,

@@ -36,7 +36,7 @@ pub(super) use self::own::restart::SavedResources;
 use super::catalogue::Catalogue;
 use super::context::NodeContext;
 use super::interface::PreparedStart;
-use super::message::{Key, MIGRATIONS, Message, Update, short};
+use super::message::{Key, Message, Update, short};
 use crate::mutation::Mutation;
 use crate::policy::desired::Moment;
 
@@ -134,7 +134,6 @@ impl Executor {
             ExecutorInput::Reported => self.follow_report(context),
             ExecutorInput::ViewEnded => self.own.void(),
             ExecutorInput::QuorumChanged => self.own.set_quorate(context.quorate),
-            ExecutorInput::ProtocolChanged => self.own.is_migration_untold = context.protocol < MIGRATIONS,
             ExecutorInput::Configured { before, news } => self.configure(before, news, context),
             ExecutorInput::Unreadable => self.configure_partly(context),
             ExecutorInput::Delivered(message) => self.acknowledge(message, context),

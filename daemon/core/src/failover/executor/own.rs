@@ -52,8 +52,6 @@ pub(super) struct Own {
     senders: BTreeMap<Key, senders::MigrationSender>,
     /// What the agent of each was last told beside its parameters, without news of other copies: such a look says the same.
     metas: BTreeMap<Key, BTreeMap<String, String>>,
-    /// The ring speaks a version of messages without [`Migration`]: what has left is known to be gone by its monitor alone.
-    pub(super) is_migration_untold: bool,
     last: u64,
     quorate: bool,
     /// It shuts down without waiting for a plan, so nothing would stop what it started now.
@@ -518,7 +516,7 @@ impl Own {
         forget(record, key, catalogue, now);
         let before = record.clone();
         // While something is done to it, that says what it is. What migrates is missed at one end or at both.
-        let migrates = record.migration.is_some_and(Migration::is_partial) && !self.is_migration_untold;
+        let migrates = record.migration.is_some_and(Migration::is_partial);
         if record.in_flight.is_none() && !migrates {
             match ended {
                 Ended::Well | Ended::Promoted => {

@@ -4,7 +4,7 @@ use super::Executor;
 use super::interface::ExecutorOutput;
 use crate::failover::context::NodeContext;
 use crate::failover::interface::PreparedStart;
-use crate::failover::message::{Message, STANDBY_PLANS, StandbyPlan};
+use crate::failover::message::{Message, StandbyPlan};
 use crate::mutation::Mutation;
 
 impl Executor {
@@ -51,13 +51,12 @@ impl Executor {
     }
 
     pub(super) fn report_takeover(&mut self, context: &NodeContext) {
-        let is_understood: bool = context.protocol >= STANDBY_PLANS;
         let taken: Vec<(String, u8)> =
             self.unreported.drain(..).map(|start| (start.act.key.resource, start.holder)).collect();
-        if !taken.is_empty() && is_understood {
+        if !taken.is_empty() {
             self.submit(Message::TakenOver(taken));
         }
-        if !context.quorate || !is_understood {
+        if !context.quorate {
             self.drop_standby();
         }
     }

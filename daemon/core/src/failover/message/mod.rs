@@ -24,7 +24,7 @@ pub(super) use self::standby::{StandbyPlan, Successor};
 pub use self::stored::StoredReport;
 pub use self::version::Version;
 pub(super) use self::wire::{
-    CLEANUPS_MAX, COPIES_SOUGHT, Cleanup, Fact, GRACE, MIGRATIONS, Message, STANDBY_PLANS, STARVING, Terms,
+    CLEANUPS_MAX, Cleanup, Fact, Message, Terms,
     Update, short,
 };
 pub use self::wire::{Refresh, is_of_failover};

@@ -22,26 +22,10 @@ use super::standby::StandbyPlan;
 use crate::policy::desired::{Action, Losses};
 use crate::policy::plan::Task;
 use crate::policy::status::Lock;
-use crate::protocol::OPERATIONS;
 
 const MARK: u8 = 32;
-/// The first version in which records say how far a migration has come.
-pub(crate) const MIGRATIONS: u8 = 2;
-/// From this one on numbered copies are in the digest of [`Message::Searched`].
-pub(crate) const COPIES_SOUGHT: u8 = 3;
-/// From this one on a member that is ordered to fence itself lets its watchdog do that.
-pub(crate) const STARVING: u8 = 3;
-/// From this one on members know the grace period, and report how long nodes have been unreachable.
-pub(crate) const GRACE: u8 = 5;
-
-/// From this one on there are standby plans.
-pub(crate) const STANDBY_PLANS: u8 = 6;
-
-/// From this one on members report [`Standing::rejoined`].
-const REJOINS: u8 = 7;
-
-/// From this one on records have hard errors.
-const HARD_ERRORS: u8 = 5;
+/// From this version on records have their marks of staleness. Only files have an earlier one.
+pub(super) const MARKS: u8 = 8;
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_failover(bytes: &[u8]) -> bool {
@@ -184,27 +168,17 @@ impl Wire for Fact {
     }
 }
 
-/// Writes the fields that records have gained since version 1.
-fn put_additions(record: &Record, protocol: u8, bytes: &mut BytesMut) {
-    if protocol >= MIGRATIONS {
-        (record.migration, record.target).put(bytes);
-    }
-    if protocol >= HARD_ERRORS {
-        record.hard_error.put(bytes);
-    }
-    if protocol >= OPERATIONS {
-        (record.stale, record.may_arrive).put(bytes);
-    }
+/// Writes the fields of a record that follow the whole list.
+fn put_additions(record: &Record, bytes: &mut BytesMut) {
+    (record.migration, record.target).put(bytes);
+    record.hard_error.put(bytes);
+    (record.stale, record.may_arrive).put(bytes);
 }
 
 fn take_additions(record: &mut Record, protocol: u8, bytes: &mut Bytes) -> Option<()> {
-    if protocol >= MIGRATIONS {
-        (record.migration, record.target) = Wire::take(bytes)?;
-    }
-    if protocol >= HARD_ERRORS {
-        record.hard_error = Wire::take(bytes)?;
-    }
-    if protocol >= OPERATIONS {
+    (record.migration, record.target) = Wire::take(bytes)?;
+    record.hard_error = Wire::take(bytes)?;
+    if protocol >= MARKS {
         (record.stale, record.may_arrive) = Wire::take(bytes)?;
     }
     Some(())
@@ -223,8 +197,8 @@ impl Message {
                 facts.put(&mut bytes);
                 for fact in facts {
                     match fact {
-                        Fact::Record(_, _, record) => put_additions(record, protocol, &mut bytes),
-                        Fact::Sender { standing, .. } | Fact::Node(_, standing) if protocol >= REJOINS => {
+                        Fact::Record(_, _, record) => put_additions(record, &mut bytes),
+                        Fact::Sender { standing, .. } | Fact::Node(_, standing) => {
                             standing.rejoined.put(&mut bytes)
                         }
                         _ => {}
@@ -239,7 +213,7 @@ impl Message {
                 bytes.put_u8(2);
                 heard.put(&mut bytes);
                 update.put(&mut bytes);
-                put_additions(&update.record, protocol, &mut bytes);
+                put_additions(&update.record, &mut bytes);
             }
             Self::Traits(traits) => {
                 bytes.put_u8(3);
@@ -328,7 +302,7 @@ impl Message {
                     match fact {
                         Fact::Record(_, _, record) => take_additions(record, protocol, bytes)?,
                         Fact::Node(_, standing) => {
-                            standing.rejoined = if protocol >= REJOINS { View::take(bytes)? } else { view };
+                            standing.rejoined = View::take(bytes)?;
                         }
                         _ => {}
                     }
@@ -531,13 +505,11 @@ mod tests {
     fn what_is_said_is_read_and_no_part_of_it_is() {
         let view = View::new(8, 0, 0b11, 5000, 1);
         let (sent, arrived) = (Some(Migration::Sent), Some(Migration::Arrived));
-        for (protocol, said, read) in
-            [(1, sent, None), (2, sent, sent), (5, arrived, arrived), (7, sent, sent)]
-        {
-            for (said, read) in samples(said).into_iter().zip(samples(read)) {
+        for (protocol, migration) in [(8, None), (8, arrived), (9, sent)] {
+            for said in samples(migration) {
                 let bytes = said.to_bytes(protocol, view);
                 assert!(is_of_failover(&bytes));
-                assert_eq!(Message::from_bytes(protocol, bytes.clone()), Some((view, read)));
+                assert_eq!(Message::from_bytes(protocol, bytes.clone()), Some((view, said)));
                 assert_eq!(Message::from_bytes(protocol + 1, bytes.clone()), None);
                 for end in 0..bytes.len() {
                     assert_eq!(Message::from_bytes(protocol, bytes.slice(..end)), None);

@@ -12,7 +12,7 @@ use ringbeat_common::view::View;
 use super::book::Book;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Fact, GRACE, Reading};
+use crate::failover::message::{Fact, Reading};
 use crate::mutation::Mutation;
 use crate::policy::desired::{NoQuorumPolicy, Properties};
 use crate::policy::status::{NodeState, Status};
@@ -103,8 +103,6 @@ pub(super) struct Absences {
     state: (View, bool),
     /// The view before the present one could not act.
     was_cut_off: bool,
-    /// The last view that could act, or one since, had a member that knows no grace period.
-    pub(super) has_old_member: bool,
     /// Of other nodes, by slot.
     peers: BTreeMap<u8, Clock>,
     /// Nodes that were lost until the present view; a bit for each.
@@ -129,7 +127,6 @@ impl Absences {
             (all.was_cut_off, all.returned) = (!could_act, 0);
             all.members.clear();
         }
-        all.has_old_member = context.protocol < GRACE || all.has_old_member && !context.quorate;
         let grace_ms: u64 = context.catalogue.as_ref().map_or_else(
             || Properties::default().grace_period_ms,
             |known| known.desired.cluster.grace_period_ms,
@@ -174,25 +171,14 @@ impl Absences {
     /// This node's clocks, for its report.
     pub(super) fn absence_facts(&self, context: &NodeContext, now_ns: u64) -> Vec<Fact> {
         let all = self;
-        if context.protocol < GRACE || context.mutation == Mutation::AbsenceUnshared {
+        if context.mutation == Mutation::AbsenceUnshared {
             return Vec::new();
         }
         let peers =
             all.peers.iter().filter(|(slot, _)| !context.view.has(**slot) || all.returned >> **slot & 1 != 0);
         let peers = peers.map(|(slot, clock)| (*slot, clock.read(now_ns))).filter(|(_, it)| it.total_ns != 0);
-        let own = all.own.is_running.then(|| (context.config.own, self.own_absence(context, now_ns)));
+        let own = all.own.is_running.then(|| (context.config.own, self.own.read(now_ns)));
         peers.chain(own).map(|(slot, reading)| Fact::Absence(slot, reading)).collect()
-    }
-
-    /// This node's time without quorum; endless where it has no grace period.
-    fn own_absence(&self, context: &NodeContext, now_ns: u64) -> Reading {
-        let all = self;
-        let is_fenced = context.catalogue.as_ref().is_some_and(|known| known.desired.cluster.stonith_enabled);
-        // An older coordinator on the other side takes over at once, and without fencing nothing else prevents an overlap.
-        if all.has_old_member && !is_fenced {
-            return Reading { current_ns: u64::MAX, ..Reading::default() };
-        }
-        all.own.read(now_ns)
     }
 
     /// A member's reading of the clock for `slot`.
@@ -254,7 +240,7 @@ impl Absences {
                 (NodeState::Online, _) if !may_act && context.mutation != Mutation::StoppedAtOnce => all
                     .members
                     .get(slot)
-                    .map_or_else(|| self.own_absence(context, now_ns), |clock| clock.read(now_ns)),
+                    .map_or_else(|| self.own.read(now_ns), |clock| clock.read(now_ns)),
                 _ => continue,
             };
             let flapping_ns = reading.total_ns.saturating_sub(spare_ns);

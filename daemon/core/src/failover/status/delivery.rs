@@ -5,10 +5,10 @@ use ringbeat_common::view::View;
 use super::ClusterStatus;
 use super::book::stale::{RoutineUpdate, mark_refreshed};
 use super::interface::{ResourceChange, StatusEvent};
-use super::migration::{is_rechecked, may_migrate, remind_targets};
+use super::migration::{is_rechecked, remind_targets};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Fact, Key, MIGRATIONS, Message, Order, Refresh, Staleness, Traits, Update};
+use crate::failover::message::{Fact, Key, Message, Order, Refresh, Staleness, Traits, Update};
 use crate::failover::news::News;
 use crate::failover::told::Told;
 use crate::mutation::Mutation;
@@ -52,10 +52,7 @@ impl ClusterStatus {
             Message::Cleanup { resource, slot } => self.clean(resource, slot, context),
             Message::Refresh(refresh) => self.refresh(refresh, context),
             Message::Renew => {
-                // With an older build among the members no plan could go on with a migration.
-                let breaks_migration: bool =
-                    context.protocol < MIGRATIONS && may_migrate(&self.book, self.read(context).known());
-                if !context.is_over && !breaks_migration {
+                if !context.is_over {
                     self.events.push_back(StatusEvent::RenewalAgreed);
                 }
             }

@@ -3,10 +3,9 @@
 //! Deliberately not here: its steps, and how a new plan goes on with them; that is the [policy](crate::policy)'s.
 
 use super::book::Book;
-use crate::failover::catalogue::{Catalogue, is_inheritable};
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Key, Update};
-use crate::policy::desired::{Action, Desired};
+use crate::policy::desired::Action;
 use crate::policy::status::Migration;
 
 /// All have reported. A target whose daemon has started anew awaits again what is on its way there: no probe would find it yet.
@@ -44,14 +43,4 @@ pub(crate) fn ways(book: &Book) -> impl Iterator<Item = (u8, u8, Key)> {
         });
         leaving.map(|(key, record)| (*source, record.target, key.clone()))
     })
-}
-
-/// Something here can move alive, or does.
-pub(super) fn may_migrate(book: &Book, known: Option<&Catalogue>) -> bool {
-    let may = |desired: &Desired| {
-        desired.resources.iter().any(|it| it.meta.allow_migrate == Some(true)) || is_inheritable(desired)
-    };
-    let mut records = book.nodes.values().flat_map(|node| node.records.values());
-    known.is_some_and(|known| may(&known.desired))
-        || records.any(|it| matches!(it.in_flight, Some(Action::MigrateTo | Action::MigrateFrom)))
 }

@@ -59,7 +59,6 @@ pub(super) use self::standby::PlanState;
 use self::watchdog::Watch;
 use super::context::NodeContext;
 use super::message::Fact;
-use crate::protocol::OPERATIONS;
 
 /// This member's copy of the cluster status.
 #[derive(Clone, Debug)]
@@ -145,17 +144,16 @@ impl ClusterStatus {
     }
 
     /// What this member reports of other nodes when a view begins.
-    pub(super) fn report(&mut self, context: &NodeContext, now_ns: u64) -> Vec<Fact> {
+    pub(super) fn report(&self, context: &NodeContext, now_ns: u64) -> Vec<Fact> {
         let mut facts: Vec<Fact> = self.book.memories();
         facts.extend(self.absences.absence_facts(context, now_ns));
-        self.watch.add_watchdog_facts(context, &mut facts);
+        facts.extend(self.watch.fact());
         facts
     }
 
     /// The last view in which this member has merged the reports of a majority, for its own report.
-    pub(super) const fn merged_view(&self, context: &NodeContext) -> View {
-        // Older members would ignore it, and then know less than the others.
-        if context.protocol >= OPERATIONS { self.book.majority_view } else { View::NONE }
+    pub(super) const fn merged_view(&self) -> View {
+        self.book.majority_view
     }
 
     fn begin(&mut self, before: View, was_quorate: bool, context: &NodeContext, now_ns: u64) {

@@ -14,17 +14,14 @@ pub struct StoredAbsence {
     /// The last view in the store; none if the store has no vote.
     pub store_view: Option<View>,
     /// The last [`Failover::changed_absence`](crate::failover::Failover::changed_absence) that was written.
-    /// None if the file has something else, which has to be replaced.
-    pub report: Option<StoredReport>,
-    /// The slots that a sole survivor of release 0.2.0 knew to be off.
-    pub off: u64,
+    pub report: StoredReport,
 }
 
 /// Tracks whether the report of absent nodes has to be written anew.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AbsenceReport {
     pub(super) is_outdated: bool,
-    last: Option<StoredReport>,
+    last: StoredReport,
 }
 
 /// What a graceful restart keeps of the cluster status.
@@ -42,18 +39,10 @@ impl ClusterStatus {
     pub(crate) fn recall_absent(&mut self, context: &NodeContext, stored: StoredAbsence) {
         if let Some(store_view) = stored.store_view {
             // In a later view this node may have seen them come back.
-            let is_current =
-                |view: &View| store_view <= *view || context.mutation == Mutation::AbsenceTrusted;
-            let facts = stored
-                .report
-                .as_ref()
-                .and_then(StoredReport::read)
-                .filter(|(view, _)| is_current(view))
-                .unwrap_or_default()
-                .1;
-            self.book.recall_stored(store_view, facts, stored.off);
+            let (view, facts) = stored.report.read();
+            let is_current = store_view <= view || context.mutation == Mutation::AbsenceTrusted;
+            self.book.recall_stored(store_view, if is_current { facts } else { Vec::new() });
         }
-        self.absent.is_outdated |= stored.report.is_none();
         self.absent.last = stored.report;
     }
 
@@ -65,7 +54,7 @@ impl ClusterStatus {
         let facts = self.book.ended_pages();
         let report =
             if facts.is_empty() { StoredReport::default() } else { StoredReport::new(context.view, facts) };
-        (self.absent.last.replace(report.clone()).as_ref() != Some(&report)).then_some(report)
+        (std::mem::replace(&mut self.absent.last, report.clone()) != report).then_some(report)
     }
 
     pub(crate) fn save(&self, own: u8) -> SavedStatus {

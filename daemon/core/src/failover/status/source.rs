@@ -8,7 +8,7 @@ use super::standby::PlanState;
 use super::ungated::block_ungated;
 use crate::failover::catalogue::{Catalogue, Shelf};
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Definition, Key, STARVING, Version};
+use crate::failover::message::{Definition, Key, Version};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Fencing, Memory, Moment};
 use crate::policy::status::{Instance, NodeState, Status};
@@ -125,7 +125,6 @@ impl<'a> StatusSource<'a> {
         };
         let is_armed = self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_armed);
         is_armed
-            && self.context.protocol >= STARVING
             && self.context.quorate
             && self.context.view.has(slot)
             && known.desired.cluster.stonith_watchdog_timeout_ms != 0
@@ -177,11 +176,6 @@ impl<'a> StatusSource<'a> {
     /// When each lost node with an armed watchdog counts as reset, in ns.
     pub(crate) fn reset_times(self, timeout_ms: u64) -> impl Iterator<Item = (u8, u64)> {
         self.status.watch.reset_times(self.book, timeout_ms, self.context.mutation)
-    }
-
-    /// Whether a member knows no grace period.
-    pub(crate) const fn has_old_member(self) -> bool {
-        self.status.absences.has_old_member
     }
 
     /// Adds what earlier configurations mean to a plan. Members that started at different times may differ in this.

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_common::view::View;
-
 use super::book::Book;
 use crate::failover::context::NodeContext;
 use crate::failover::interface::Peer;
-use crate::failover::message::{Fact, GRACE};
+use crate::failover::message::Fact;
 use crate::failover::watchdog::{extension_ms, longer, wait_ns};
 use crate::mutation::Mutation;
 use crate::policy::desired::Properties;
@@ -23,8 +21,6 @@ pub(super) struct Watch {
     timeout_ms: u64,
     /// The same of its extension.
     extension_ms: u64,
-    /// The last view in which nodes could use an extension.
-    last_extended: View,
 }
 
 impl Watch {
@@ -55,25 +51,9 @@ impl Watch {
         }
     }
 
-    /// Completes a report with what a coordinator must know to wait long enough. An older one knows no extension, so a lost node that may
-    /// be using one is reported to it as not armed.
-    pub(super) fn add_watchdog_facts(&mut self, context: &NodeContext, facts: &mut Vec<Fact>) {
-        let watch = &mut *self;
-        if context.protocol >= GRACE {
-            watch.last_extended = context.view;
-            facts.extend(
-                (watch.timeout_ms != 0).then_some(Fact::Watchdog(watch.timeout_ms, watch.extension_ms)),
-            );
-            return;
-        }
-        for fact in facts.iter_mut().filter(|_| watch.extension_ms != 0) {
-            if let Fact::Node(slot, standing) = fact
-                && !context.view.has(*slot)
-                && standing.seen <= watch.last_extended
-            {
-                standing.traits.is_armed = false;
-            }
-        }
+    /// What a coordinator must know to wait long enough.
+    pub(super) fn fact(&self) -> Option<Fact> {
+        (self.timeout_ms != 0).then_some(Fact::Watchdog(self.timeout_ms, self.extension_ms))
     }
 
     /// The lost nodes with an armed watchdog, each with the time at which it counts as reset, in ns.

@@ -66,28 +66,14 @@ fn a_node_without_quorum_stops_after_the_grace_period() {
 }
 
 #[test]
-fn beside_an_older_build_an_unprotected_resource_stops_at_once() {
-    let mut cluster = patient("stonith_enabled = false");
-    (0..3).for_each(|slot| cluster.feed(slot, Input::Speak { protocol: 4 }));
-    cluster.view(0b111);
-    cluster.feed(0, Input::Speak { protocol: 5 });
-    cluster.view(0b001);
-    assert_eq!(cluster.tasks(), [(0, Task::Stop)]);
-}
-
-#[test]
-fn an_older_coordinator_never_counts_on_an_extended_watchdog() {
-    for (protocol, starts) in [(5, 1), (4, 0)] {
-        let mut cluster = patient("stonith_watchdog_timeout_ms = 2000");
-        cluster.feed(0, Input::Watchdog { is_armed: true });
-        cluster.turn();
-        assert_eq!(cluster.coordinator().watchdog_extension_ms(), 2701);
-        (1..3).for_each(|slot| cluster.feed(slot, Input::Speak { protocol }));
-        cluster.view(0b110);
-        assert_eq!(cluster.coordinator().watchdog_extension_ms() == 0, protocol == 4);
-        pass_time(&mut cluster, 6 * S);
-        assert_eq!(cluster.tasks(), []);
-        pass_time(&mut cluster, S);
-        assert_eq!(cluster.tasks().len(), starts, "version {protocol}");
-    }
+fn the_coordinator_waits_for_an_extended_watchdog() {
+    let mut cluster = patient("stonith_watchdog_timeout_ms = 2000");
+    cluster.feed(0, Input::Watchdog { is_armed: true });
+    cluster.turn();
+    assert_eq!(cluster.coordinator().watchdog_extension_ms(), 2701);
+    cluster.view(0b110);
+    pass_time(&mut cluster, 6 * S);
+    assert_eq!(cluster.tasks(), []);
+    pass_time(&mut cluster, S);
+    assert_eq!(cluster.tasks().len(), 1);
 }

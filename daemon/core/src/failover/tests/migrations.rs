@@ -134,14 +134,11 @@ fn the_watchdog_of_the_target_counts_before_anything_is_done_there() {
 }
 
 #[test]
-fn a_view_ends_on_request_unless_an_older_build_would_lose_a_migration() {
-    for (protocol, renewed) in [(1, 0), (2, 3)] {
-        let mut cluster = Cluster::new(3, &guest("n1"));
-        (0..3).for_each(|slot| cluster.feed(slot, Input::Speak { protocol }));
-        cluster.feed(1, Input::Renew);
-        cluster.turn();
-        assert_eq!(cluster.renewed.len(), renewed);
-    }
+fn a_view_ends_on_request() {
+    let mut cluster = Cluster::new(3, &guest("n1"));
+    cluster.feed(1, Input::Renew);
+    cluster.turn();
+    assert_eq!(cluster.renewed.len(), 3);
 }
 
 #[test]
@@ -170,17 +167,6 @@ fn a_target_leaves_only_once_nothing_can_arrive_any_more() {
 fn to_be_awaited_puts_no_node_in_standby() {
     let all = at_each_moment(|cluster| want(cluster, 3, &guest("n2").replace("\"fence\"", "\"standby\"")));
     assert!(all.iter().all(|tasks| *tasks == WAY), "{all:?}");
-}
-
-#[test]
-fn among_older_builds_the_monitor_tells_that_it_has_left() {
-    let mut cluster = ordered();
-    cluster.turn();
-    (0..3).for_each(|slot| cluster.feed(slot, Input::Speak { protocol: 1 }));
-    cluster.answer(Task::MigrateTo, Ended::Well);
-    cluster.answer(Task::Monitor(1000), Ended::Stopped);
-    let status = cluster.coordinator().status(cluster.now_ns).expect("all have reported");
-    assert!(status.instances.iter().any(|it| it.node == "n1" && it.failed.is_some()));
 }
 
 /// Found by the simulation of the stack: the guest arrived after the probe, and was started elsewhere, too.

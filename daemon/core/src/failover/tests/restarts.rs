@@ -35,7 +35,7 @@ impl Cluster {
         self.run();
         self.view(0b011);
         let daemon = self.daemon(0);
-        StoredAbsence { store_view: Some(daemon.context.view), report: daemon.changed_absence(), off: 0 }
+        StoredAbsence { store_view: Some(daemon.context.view), report: daemon.changed_absence().unwrap() }
     }
 }
 
@@ -58,7 +58,7 @@ fn another_member_makes_up_for_a_report_that_was_not_stored() {
     let text = format!("{DUMMY}{DEVICE}");
     for (is_written, has_returned) in [(true, false), (false, false), (true, true)] {
         let mut cluster = Cluster::new(3, &text);
-        let report = cluster.shut_down_last().report.filter(|_| is_written);
+        let report = Some(cluster.shut_down_last().report).filter(|_| is_written).unwrap_or_default();
         if has_returned {
             let cut_off = cluster.machines[1].take();
             cluster.boot(2, &toml::from_str(&text).expect("a configuration"));
@@ -68,25 +68,11 @@ fn another_member_makes_up_for_a_report_that_was_not_stored() {
         cluster.view(0b011);
         let store_view = Some(cluster.daemon(0).context.view);
         cluster.view(0b010);
-        cluster.restart_with(0, &text, |it| it.recall_absent(StoredAbsence { store_view, report, off: 0 }));
+        cluster.restart_with(0, &text, |it| it.recall_absent(StoredAbsence { store_view, report }));
         cluster.fences.clear();
         cluster.view(0b011);
         cluster.run();
         assert_eq!(!cluster.fences.is_empty(), has_returned, "{is_written}");
-    }
-}
-
-#[test]
-fn a_file_of_release_0_2_0_is_replaced_even_if_no_node_is_absent() {
-    for (report, is_written) in [(None, true), (Some(Default::default()), false)] {
-        let mut cluster = Cluster::new(2, DUMMY);
-        cluster.run();
-        cluster.restart_with(0, DUMMY, |daemon| {
-            daemon.recall_absent(StoredAbsence { report, ..Default::default() })
-        });
-        cluster.view(0b11);
-        cluster.run();
-        assert_eq!(cluster.daemon(0).changed_absence().is_some(), is_written);
     }
 }
 
@@ -134,11 +120,19 @@ fn the_first_stored_format_is_still_read() {
     let mut cluster = Cluster::new(3, &text);
     let stored = cluster.shut_down_last();
     cluster.restart_with(0, &text, |daemon| {
-        daemon.recall_absent(StoredAbsence { report: Some(report), ..stored })
+        daemon.recall_absent(StoredAbsence { report, ..stored })
     });
     cluster.view(0b011);
     cluster.run();
     assert_eq!(cluster.fences, []);
+}
+
+#[test]
+fn a_damaged_report_is_not_an_empty_one() {
+    assert!(StoredReport::try_from(FIRST_REPORT[..100].to_vec()).is_err());
+    let mut later = FIRST_REPORT.to_vec();
+    later[1] = 200;
+    assert!(StoredReport::try_from(later).is_err());
 }
 
 const FIRST_REPORT: [u8; 232] = [

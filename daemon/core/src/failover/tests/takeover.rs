@@ -100,13 +100,3 @@ fn only_an_address_that_would_start_at_once_is_prepared() {
         assert_eq!(successors(&idle(nodes, &desired)), prepared, "{desired}");
     }
 }
-
-#[test]
-fn nothing_is_prepared_beside_an_older_release() {
-    let mut cluster = idle(3, ADDRESS);
-    (0..3).for_each(|slot| cluster.feed(slot, Input::Speak { protocol: 5 }));
-    cluster.view(0b111);
-    rest(&mut cluster);
-    assert_eq!(successors(&cluster), []);
-    assert_eq!(cluster.prepared[&1], []);
-}

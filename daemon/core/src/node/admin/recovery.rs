@@ -4,7 +4,7 @@ use super::{
     AdminOperation, AdminProgress, ClusterFacts, FailureReason, HostAction, HostStep, OperationName,
     RecoveryCause, RefusalReason, WaitReason,
 };
-use crate::state::{RECOVERY_PROTOCOL, Short, Standing, StoreCondition};
+use crate::state::{Short, Standing, StoreCondition};
 
 /// For the view that has quorum, and for the disk, in ns.
 const TIMEOUT_NS: u64 = 10_000_000_000;
@@ -30,8 +30,6 @@ pub(super) const fn next_step(store: StoreCondition) -> Option<HostStep> {
 
 pub(super) fn plan(cause: RecoveryCause, facts: &ClusterFacts<'_>) -> Result<RecoveryPlan, RefusalReason> {
     let (member, store, absent) = (facts.machine.member(), facts.store, facts.nodes & !facts.members);
-    let knows_recovery =
-        (facts.protocol >= RECOVERY_PROTOCOL).then_some(()).ok_or(RefusalReason::OlderRelease);
     if facts.members == 0 || matches!(store.standing, Standing::Apart | Standing::Merging) {
         return Err(RefusalReason::NotReady);
     }
@@ -40,7 +38,7 @@ pub(super) fn plan(cause: RecoveryCause, facts: &ClusterFacts<'_>) -> Result<Rec
         (RecoveryCause::Command(_), Some(HostStep { action: HostAction::Recover, nodes }))
             if nodes == 1 << facts.own =>
         {
-            return knows_recovery.map(|()| RecoveryPlan::AdoptStore);
+            return Ok(RecoveryPlan::AdoptStore);
         }
         (RecoveryCause::Command(_), Some(step)) => return Err(RefusalReason::Instead(step)),
         (RecoveryCause::Command(_), _) if !lacks_votes => {
@@ -60,8 +58,8 @@ pub(super) fn plan(cause: RecoveryCause, facts: &ClusterFacts<'_>) -> Result<Rec
     if absent & facts.heard != 0 {
         return Err(RefusalReason::Heard(absent & facts.heard));
     }
-    if lacks_votes && !store.role.is_current {
-        store.has_joined.then_some(()).ok_or(RefusalReason::NeverJoined).and(knows_recovery)?;
+    if lacks_votes && !store.role.is_current && !store.has_joined {
+        return Err(RefusalReason::NeverJoined);
     }
     if absent == 0 { Err(RefusalReason::NotReady) } else { Ok(RecoveryPlan::DeclareOff(absent)) }
 }

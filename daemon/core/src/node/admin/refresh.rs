@@ -3,7 +3,7 @@
 use super::{AdminProgress, ClusterFacts, RefusalReason, WaitReason};
 use crate::failover::Refresh;
 use crate::policy::plan::Task;
-use crate::{policy, protocol};
+use crate::policy;
 
 pub(super) fn checked(
     name: Option<&str>,
@@ -13,9 +13,7 @@ pub(super) fn checked(
     let desired = facts.desired.filter(|_| facts.members != 0).ok_or(RefusalReason::NotReady)?;
     let resources: Vec<String> = name.into_iter().flat_map(|it| desired.primitives_of(it)).collect();
     let absent = slot.map_or(0, |slot| 1 << slot) & !facts.members;
-    if facts.protocol < protocol::OPERATIONS {
-        Err(RefusalReason::OlderRelease)
-    } else if name.is_some() && resources.is_empty() {
+    if name.is_some() && resources.is_empty() {
         Err(RefusalReason::NoSuchResource)
     } else if !desired.cluster.enable_startup_probes {
         Err(RefusalReason::NoProbes)

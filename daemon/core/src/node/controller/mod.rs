@@ -356,7 +356,7 @@ impl Controller {
             self.restore_devices();
             self.end_migration_override();
         }
-        self.survival.enter(view, protocol);
+        self.survival.enter(view);
         self.notifications.enter(status);
         self.notifications.cable.enter(
             view.members.count_ones() == 1,

@@ -6,7 +6,7 @@ use ringbeat_common::view::View;
 
 use crate::membership::choice::bits;
 use crate::node::messages::ToSupervisor;
-use crate::state::{RECOVERY_PROTOCOL, Short, Standing, StoreCondition};
+use crate::state::{Short, Standing, StoreCondition};
 
 #[derive(Debug, Default)]
 pub(super) struct Survival {
@@ -17,7 +17,6 @@ pub(super) struct Survival {
     pub(super) vouched: u64,
     /// The nodes that a member hears.
     pub(super) heard: u64,
-    protocol: u8,
 }
 
 /// Why the members cannot be recovered.
@@ -29,18 +28,15 @@ pub enum RecoveryError {
          the command on a node that has been a member"
     )]
     NeverJoined,
-    #[error("a remaining node runs a release without recovery; upgrade it first")]
-    OlderRelease,
 }
 
 impl Survival {
     /// A view begins, and this node has not reported in it yet.
-    pub(super) const fn enter(&mut self, view: View, protocol: u8) {
+    pub(super) const fn enter(&mut self, view: View) {
         if view.members != self.members {
             // A node that was confirmed off may have been back meanwhile.
             (self.confirmed, self.vouched, self.members) = (0, 0, view.members);
         }
-        self.protocol = protocol;
     }
 
     /// A node that is heard, although the confirmation of `slots` would rest on its being off.
@@ -64,9 +60,6 @@ impl Survival {
         let recovers = is_last && store.standing == Standing::Short(Short::Votes) && !store.role.is_current;
         if recovers && !store.has_joined {
             return Err(RecoveryError::NeverJoined);
-        }
-        if recovers && self.protocol < RECOVERY_PROTOCOL {
-            return Err(RecoveryError::OlderRelease);
         }
         (self.confirmed, self.vouched) = (confirmed, self.vouched | slots);
         let message = if recovers { ToSupervisor::Recover } else { ToSupervisor::CancelWait };

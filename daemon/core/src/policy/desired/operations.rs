@@ -147,7 +147,7 @@ impl StoredOperation {
 
     /// The first version of the daemons' messages whose builds all know it.
     pub const fn least_protocol(&self) -> u8 {
-        if self.is_move() { crate::protocol::MOVES } else { crate::protocol::OPERATIONS }
+        if self.is_move() { crate::protocol::MOVES } else { crate::protocol::Versions::OWN.oldest }
     }
 
     /// Whether it is a `resource move`.

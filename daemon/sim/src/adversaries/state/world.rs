@@ -12,7 +12,6 @@ use bytes::Bytes;
 use ringbeat_common::view::View;
 use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::protocol::Versions;
 use ringbeat_core::state::{
     Change, Config, Input, Origin, Outcome, Output, Place, Record, Replica, Short, Standing,
 };
@@ -335,7 +334,7 @@ impl World {
             inputs.extend(end.behind.iter().map(|at| deliver(&self.rings[ring].order[*at])));
             self.rings[ring].delivered[usize::from(slot)] = end.all;
         }
-        inputs.push(Input::Regular { view: self.rings[next].view, protocol: Versions::OWN.newest });
+        inputs.push(Input::Regular { view: self.rings[next].view });
         (node.ring, node.is_frozen) = (Some(next), false);
         self.say(|world| format!("{slot} comes into {}", name(&world.rings[next].view)));
         let dies = !self.is_calm && self.dice.permille(self.plan.crashes);

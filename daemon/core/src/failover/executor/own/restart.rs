@@ -36,7 +36,6 @@ impl Own {
             ended: _,
             quorate: _,
             is_frozen: _,
-            is_migration_untold: _,
             // From the node configuration and the store.
             slot: _,
             name: _,

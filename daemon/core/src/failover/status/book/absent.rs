@@ -58,15 +58,8 @@ impl Book {
         }
     }
 
-    /// Takes the pages of [`Self::ended_pages`] that are as new as `store_view`, and the slots that are known to be off.
-    pub(in crate::failover::status) fn recall_stored(
-        &mut self,
-        store_view: View,
-        facts: Vec<Fact>,
-        off: u64,
-    ) {
-        let fenced = || Box::new(Standing { is_fenced: true, ..Standing::default() });
-        let facts = bits(off).map(|slot| Fact::Node(slot, fenced())).chain(facts);
+    /// Takes the pages of [`Self::ended_pages`] that are as new as `store_view`.
+    pub(in crate::failover::status) fn recall_stored(&mut self, store_view: View, facts: Vec<Fact>) {
         self.recalled.stored = self.recall(facts);
         self.recalled.store_view = Some(store_view);
     }

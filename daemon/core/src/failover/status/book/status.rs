@@ -230,7 +230,7 @@ fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> In
         && digest != Definition::Missing
         && record.definition != digest;
     // Its node is about to say so too. Until all have, the first one would get the resource.
-    let corrected = (catalogue.clears_corrected && record.is_corrected(digest)).then(|| {
+    let corrected = record.is_corrected(digest).then(|| {
         let mut record = record.clone();
         record.clean();
         record
