@@ -106,7 +106,7 @@ fn change(cluster: Cluster<'_>, attributes: &[Attribute], of: &OfNode) -> Result
 }
 
 /// Sets them in the desired state.
-pub(crate) fn set(
+fn set(
     cluster: Cluster<'_>,
     node: &str,
     attributes: &[Attribute],
@@ -122,7 +122,7 @@ pub(crate) fn set(
 }
 
 /// Prints them, the lasting ones first.
-pub(crate) fn list(cluster: &Cluster<'_>, node: Option<&str>) -> Result<Exit, Failure> {
+fn list(cluster: &Cluster<'_>, node: Option<&str>) -> Result<Exit, Failure> {
     let node = node.map(|node| known(cluster, node)).transpose()?;
     let view = cluster.view()?;
     view.refuse_witness()?;

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use ringbeat_admin::edits;
-use ringbeat_admin::settings::Attribute;
 use ringbeat_control::{BuildReport, MemberState};
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::{NodeState, NodeStatus, Status};
 use serde::Serialize;
 
-use crate::attribute;
 use crate::cluster::Cluster;
 use crate::desired::aim::Aim;
 use crate::desired::change::{Change, Manner};
@@ -32,19 +30,6 @@ pub(crate) enum NodeVerb {
     Maintenance(MaintenanceCase),
     /// End maintenance.
     Unmaintenance(MaintenanceCase),
-    /// Show or set a node's attributes; NAME= removes one.
-    ///
-    /// `ringbeat attribute` does the same, and also sets attributes that end with the daemon.
-    #[command(hide = true)]
-    Attribute {
-        /// The node.
-        node: String,
-        /// The attributes, such as rack=a.
-        #[arg(value_name = "NAME=VALUE")]
-        attributes: Vec<Attribute>,
-        #[command(flatten)]
-        manner: Manner,
-    },
 }
 
 /// A node, and how to change it.
@@ -104,12 +89,6 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&NodeVerb>) -> Result<Exit,
         Some(NodeVerb::Unstandby(case)) => flag("unstandby", case, "standby", false),
         Some(NodeVerb::Maintenance(case)) => maintenance(cluster, case, true),
         Some(NodeVerb::Unmaintenance(case)) => maintenance(cluster, case, false),
-        Some(NodeVerb::Attribute { node, attributes, .. }) if attributes.is_empty() => {
-            attribute::list(&cluster, Some(node))
-        }
-        Some(NodeVerb::Attribute { node, attributes, manner }) => {
-            attribute::set(cluster, node, attributes, manner)
-        }
     }
 }
 

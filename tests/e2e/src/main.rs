@@ -11,7 +11,6 @@ mod agent_environment;
 mod bench;
 mod bench_crash;
 mod bench_crash_databases;
-mod bench_failover;
 mod bench_peers;
 mod beside_pacemaker;
 mod blips;
@@ -341,7 +340,6 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         bench::TESTS,
         bench_crash::TESTS,
         bench_crash_databases::TESTS,
-        bench_failover::TESTS,
         client_view::TESTS,
         long_timeouts::TESTS,
         screens::TESTS,

@@ -176,7 +176,7 @@ fn refuses(ctx: &mut Ctx) -> Result<()> {
         "resources",
         "node standby n1 --wait",
         "resource show web",
-        "node attribute n1",
+        "attribute list n1",
         "resource cleanup",
         "cpg send group word",
     ] {

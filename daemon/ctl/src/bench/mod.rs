@@ -1,19 +1,15 @@
 //! `ringbeat bench` and `ringbeat tune`: measurements on a live cluster.
 //!
-//! `bench` and `tune` run a test session in the daemon, which decides nothing. Only `bench crash` and `bench failover` change the
-//! cluster.
+//! `bench` and `tune` run a test session in the daemon, which decides nothing. Only `bench crash` changes the cluster.
 
 pub(crate) mod client_probe;
 mod crash;
 mod detect;
-mod failover;
 pub(crate) mod latency;
-mod moves;
 mod peer_plots;
 mod report;
 mod session;
 mod simulated;
-mod supervisor;
 pub(crate) mod tune;
 
 use std::time::Duration;
@@ -24,7 +20,6 @@ use ringbeat_admin::span::Span;
 use ringbeat_config::Timing;
 
 use self::crash::CrashOptions;
-use self::failover::FailoverOptions;
 use self::report::ReportOptions;
 use self::session::Selection;
 use crate::cluster::Cluster;
@@ -65,11 +60,6 @@ enum BenchVerb {
     /// is restarted. The cluster ends each silence and restores the placement even if the command is killed. Exits with 5 if a run
     /// has failed.
     Crash(CrashOptions),
-    /// Move a resource away and back, and time it (interrupts the service)
-    ///
-    /// Prefer `ringbeat cluster drill`, which also measures at a client, and `ringbeat bench crash`.
-    #[command(hide = true)]
-    Failover(FailoverOptions),
 }
 
 /// Runs `ringbeat bench` or its subcommand.
@@ -77,7 +67,6 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &BenchOptions) -> Result<Exit, 
     match &options.verb {
         None => detect::run(&cluster, options),
         Some(BenchVerb::Crash(options)) => crash::run(cluster, options),
-        Some(BenchVerb::Failover(options)) => failover::run(cluster, options),
     }
 }
 

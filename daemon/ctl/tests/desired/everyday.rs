@@ -244,7 +244,7 @@ fn control_characters_are_never_printed_raw() {
         "resource show a",
         &format!("resource show '{raw}'"),
         &format!("config apply '{raw}'"),
-        &format!("node attribute n1 'a{raw}={raw}'"),
+        &format!("attribute set --node n1 'a{raw}={raw}'"),
         &format!("resource set a --op 'stop:{raw}'"),
         &format!("'{raw}'"),
     ] {
@@ -288,12 +288,12 @@ fn a_promotable_clone_without_monitors_gets_a_warning() {
 fn a_shown_configuration_applies_again_whatever_its_values_say() {
     let node = Node::configured();
     for note in ["port (hidden) behind the rack", "(hidden)", "pg://app:(hidden)@db"] {
-        node.ok(&format!("node attribute n1 'note={note}'"));
+        node.ok(&format!("attribute set --node n1 'note={note}'"));
         node.ok("config show >shown.toml");
         node.ok("config apply shown.toml");
         node.edit("echo '# edited' >>$1", 0, "");
     }
-    node.ok("node attribute n1 note=pg://app:s3cr@db");
+    node.ok("attribute set --node n1 note=pg://app:s3cr@db");
     node.expect(4, "ringbeat config apply shown.toml", "hidden values, such as node.n1.attributes.note");
     assert!(node.ok("config show").contains("s3cr"));
 }
