@@ -309,7 +309,7 @@ fn two_clusters_share_an_interface() {
     let of_second = start(&second);
     for daemon in [&of_first[1], &of_second[1]] {
         let link = daemon.client().expect("it answers").detailed_links().expect("a link").remove(0);
-        assert_ne!(link.hook().name(), "socket", "{}", link.choice());
+        assert_ne!(link.datapath.hook.name(), "socket", "{}", link.choice());
     }
     // Whatever two daemons could take from one another is refused to the second.
     for (name, ports, hosts, code, why) in [

@@ -38,7 +38,7 @@ pub fn history_query(HistoryScope { node, resources, count, until_ms }: HistoryS
     }
 }
 
-pub(crate) fn history_scope(HistoryQuery { node, resources, count, until_ms }: HistoryQuery) -> HistoryScope {
+fn history_scope(HistoryQuery { node, resources, count, until_ms }: HistoryQuery) -> HistoryScope {
     HistoryScope {
         node,
         resources,

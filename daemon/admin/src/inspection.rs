@@ -5,19 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_control::{FindingReport, InspectionReport, NEEDS_OPTIONAL_INTERFACE};
+use ringbeat_control::{FindingReport, InspectionReport};
 use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, Resource, ResourcePattern};
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::Status;
 use serde::Serialize;
 
 use crate::resource_index::{ResourceIndex, predecessors};
-
-/// The first line of a text for `inspect` that release 0.2 would accept and then be unable to run. It refuses this unknown key.
-pub const NEEDS_RELEASE_0_3: &str = "needs_release_0_3 = true\n";
-
-/// The same for an OCF resource or a systemd unit that the lease protects, with which release 0.4 would run no resource at all.
-pub const NEEDS_LEASED_AGENTS: &str = "needs_leased_agents = true\n";
 
 /// The hint of a finding about a program that does not exist. All releases send this text.
 pub const MISSING_FILE: &str = "install it, or ban the resource from this node";
@@ -55,6 +49,8 @@ pub fn request(
     after: &Desired,
     is_whole: bool,
 ) -> Result<Option<String>, toml::ser::Error> {
+    // An edit of the defaults changes no resource, and an older node must still be shown the new key.
+    let is_whole = is_whole || has_new_keys(after) && !has_new_keys(before);
     let wanted = if is_whole {
         let Desired { resources, fence_devices, .. } = changed(&Desired::default(), after);
         Desired { resources, fence_devices, notes: Notes::default(), ..after.clone() }
@@ -63,18 +59,12 @@ pub fn request(
     };
     let arms_watchdog =
         after.cluster.stonith_watchdog_timeout_ms > before.cluster.stonith_watchdog_timeout_ms;
-    let is_newer = needs_release_0_3(after) && !needs_release_0_3(before);
     let begins_migration = before.migration.is_none() && after.migration.is_some();
-    if !is_whole && !begins_migration && !arms_watchdog && !is_newer && wanted == Desired::default() {
+    if !is_whole && !begins_migration && !arms_watchdog && wanted == Desired::default() {
         return Ok(None);
     }
     let wanted = Desired { migration: after.migration.clone(), ..wanted };
-    Ok(Some(format!(
-        "{}{}{}",
-        if adds_leased_agent(before, after) { NEEDS_LEASED_AGENTS } else { "" },
-        if is_newer { NEEDS_RELEASE_0_3 } else { "" },
-        text_of(&wanted, &after.cluster)?
-    )))
+    text_of(&wanted, &after.cluster).map(Some)
 }
 
 /// As the nodes read it. What the properties of the cluster are anyway is left out: an older build may not know all of them.
@@ -84,14 +74,7 @@ fn text_of(wanted: &Desired, cluster: &Properties) -> Result<String, toml::ser::
     properties.retain(|name, value| usual.get(name) != Some(&*value));
     let mut text = toml::Table::try_from(wanted)?;
     text.insert("cluster".to_owned(), properties.into());
-    if wanted.resources.iter().any(has_later_parameters) {
-        // The first release would not object to the parameters, but refuses this key.
-        text.entry("track").or_insert(toml::Value::Array(Vec::new()));
-    }
-    let lacks_interface =
-        |it: &Resource| it.kind == Some(Kind::Address) && !it.parameters.contains_key("interface");
-    let needs = if wanted.resources.iter().any(lacks_interface) { NEEDS_OPTIONAL_INTERFACE } else { "" };
-    Ok(format!("{needs}{}", toml::to_string(&text)?))
+    toml::to_string(&text)
 }
 
 /// Resources, with what their templates say, and fence devices that are new or another.
@@ -133,47 +116,24 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
     }
 }
 
-/// The first release cannot read a configuration with an alert, a track, a notify script or such parameters, so every node
-/// must confirm that it can.
+/// Whether every node must confirm the change, also one that is absent.
 pub fn needs_upgraded_nodes(before: &Desired, after: &Desired) -> bool {
-    let uses = |it: &Desired| {
-        !it.alerts.is_empty()
-            || !it.tracks.is_empty()
-            || !it.notify_scripts.is_empty()
-            || it.resources.iter().any(|resource| has_later_parameters(&it.whole(resource)))
-    };
     before.migration.is_none() && after.migration.is_some()
-        || before.agent_environment.is_empty() && !after.agent_environment.is_empty()
-        || !uses(before) && uses(after)
-        || !needs_release_0_3(before) && needs_release_0_3(after)
+        || !has_new_keys(before) && has_new_keys(after)
         || adds_leased_agent(before, after)
 }
 
-/// An absent node may also still run that resource without a gate.
+/// An absent node may still run that resource without a gate.
 fn adds_leased_agent(before: &Desired, after: &Desired) -> bool {
     let known: BTreeSet<&str> = before.leased_agents().collect();
     after.leased_agents().any(|name| !known.contains(name))
 }
 
-fn needs_release_0_3(desired: &Desired) -> bool {
-    let mut seen = BTreeSet::new();
-    desired.metas().any(|meta| meta.failback_delay_ms.is_some())
-        || desired.resources.iter().map(|it| desired.whole(it)).any(|resource| {
-            let has_later = ["rules", "mac", "conflict_probes", "claim"]
-                .iter()
-                .any(|it| resource.parameters.contains_key(*it));
-            resource.address().is_some_and(|address| has_later || !seen.insert(address))
-        })
-}
-
-/// Parameters of built-in kinds that came after the first release.
-fn has_later_parameters(resource: &Resource) -> bool {
-    let names: &[&str] = match resource.kind {
-        Some(Kind::Address) => &["label", "routes", "reset_connections", "hot_standby"],
-        Some(Kind::Lsb) => &["arguments", "status_from_output"],
-        _ => return false,
-    };
-    names.iter().any(|name| resource.parameters.contains_key(*name))
+/// Whether release 0.5.0 could not read the configuration.
+fn has_new_keys(desired: &Desired) -> bool {
+    let mut resources = desired.resources.iter().chain(&desired.templates);
+    desired.metas().any(|meta| meta.default_monitor.is_some() || meta.retry_failed_starts.is_some())
+        || resources.any(|it| it.parameters.contains_key("runtime_directory"))
 }
 
 /// Turns a missing program or interface into a warning on the nodes where a resource that starts earlier may yet provide it.
@@ -298,12 +258,9 @@ mod tests {
     }
 
     #[test]
-    fn the_first_alert_needs_an_answer_from_every_node() {
-        let (without, with) =
-            (desired(STATE), desired(&format!("{STATE}[[alert]]\nname = \"a\"\npath = \"/a\"")));
-        assert!(
-            request(&without, &with, false).expect("TOML").is_some_and(|text| text.contains("[[alert]]"))
-        );
+    fn a_new_key_needs_an_answer_from_every_node() {
+        let (without, with) = (desired(STATE), desired(&format!("{STATE}defaults.default_monitor = false")));
+        assert!(request(&without, &with, false).expect("TOML").is_some_and(|text| text.contains("default_monitor")));
         let away = || InspectionReport { away: vec!["n3".to_owned()], ..InspectionReport::default() };
         assert!(remarks(away(), &without, &with)[0].is_error);
         assert!(!remarks(away(), &with, &with)[0].is_error);
@@ -362,9 +319,8 @@ mod tests {
     }
 
     #[test]
-    fn every_node_must_accept_the_first_agent_variable() {
+    fn the_nodes_are_shown_an_agent_variable() {
         let (before, after) = (Desired::default(), desired("agent_environment.a = 1"));
-        assert!(needs_upgraded_nodes(&before, &after) && !needs_upgraded_nodes(&after, &after));
         for is_whole in [false, true] {
             let text: String = request(&before, &after, is_whole).expect("TOML").expect("a request");
             assert_eq!(desired(&text), after);

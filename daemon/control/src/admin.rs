@@ -1,4 +1,4 @@
-//! The request `admin`: administrative operations, and questions to all members. A daemon before 0.4.0 answers `bad_request`.
+//! The request `admin`: administrative operations, and questions to all members.
 
 use serde::{Deserialize, Serialize};
 

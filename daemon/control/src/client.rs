@@ -86,13 +86,13 @@ impl Client {
 
     /// The whole cluster at one moment.
     pub fn snapshot(&mut self) -> Result<ClusterSnapshot, ClientError> {
-        self.ask(Request::Snapshot { follow: false }).map_err(|error| error.or_too_old("snapshot"))
+        self.ask(Request::Snapshot { follow: false })
     }
 
     /// A snapshot now and after each change. The last item is always an error.
     pub fn follow_snapshots(mut self) -> impl Iterator<Item = Result<ClusterSnapshot, ClientError>> {
         let first =
-            self.ask(Request::Snapshot { follow: true }).map_err(|error| error.or_too_old("snapshot"));
+            self.ask(Request::Snapshot { follow: true });
         let (mut first, mut has_failed) = (Some(first), false);
         std::iter::from_fn(move || {
             if has_failed {
@@ -122,17 +122,17 @@ impl Client {
 
     /// Starts, polls or stops a test session.
     pub fn test_session(&mut self, step: TestStep) -> Result<TestReport, ClientError> {
-        self.ask(Request::TestSession { step }).map_err(|error| error.or_too_old("test_session"))
+        self.ask(Request::TestSession { step })
     }
 
     /// Shows or changes the node list that discovery keeps.
     pub fn discovery(&mut self, step: crate::DiscoveryStep) -> Result<crate::DiscoveryReport, ClientError> {
-        self.ask(Request::Discovery { step }).map_err(|error| error.or_too_old("discovery"))
+        self.ask(Request::Discovery { step })
     }
 
     /// Reloads the node configuration, or only reports what that would change.
     pub fn reload(&mut self, dry_run: bool) -> Result<crate::ReloadReport, ClientError> {
-        self.ask(Request::Reload { dry_run }).map_err(|error| error.or_too_old("reload"))
+        self.ask(Request::Reload { dry_run })
     }
 
     /// The keys that nodes hold.
@@ -418,19 +418,6 @@ impl ClientError {
                 Some("the versions may differ: compare `ringbeat --version` with `ringbeatd --version`")
             }
             Self::Unconnected { .. } | Self::Refused(_) => None,
-        }
-    }
-
-    /// Explains the refusal of a request that an older daemon does not know.
-    fn or_too_old(self, request: &str) -> Self {
-        match self {
-            Self::Refused(reply) if reply.code == code::BAD_REQUEST => Self::Refused(ErrorReply::new(
-                code::BAD_REQUEST,
-                format!(
-                    "it is an older release without the `{request}` request; upgrade and restart ringbeatd"
-                ),
-            )),
-            other => other,
         }
     }
 

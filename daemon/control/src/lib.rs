@@ -47,6 +47,3 @@ pub const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const MESSAGE_BYTES_MAX: usize = 1024;
 /// Where the daemon listens.
 pub const SOCKET_PATH: &str = "/run/ringbeat/control.sock";
-/// The first line of a text for `inspect` that has an address without `interface`. The first release cannot run such an
-/// address and would not say so; it does refuse this unknown key.
-pub const NEEDS_OPTIONAL_INTERFACE: &str = "address_without_interface = true\n";

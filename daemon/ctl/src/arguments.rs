@@ -233,9 +233,8 @@ pub(crate) enum Verb {
     /// Restart ringbeatd within --ms, and resources keep running.
     Handover {
         /// Time allowed for the restart, in ms; at most 10000, or daemon_stall_ms if that is longer.
-        /// The default is 10000, or 1000 with a daemon before 0.4.0.
-        #[arg(long)]
-        ms: Option<u32>,
+        #[arg(long, default_value_t = 10_000)]
+        ms: u32,
     },
     /// List, watch, test and benchmark closed process groups (CPG).
     Cpg {

@@ -34,7 +34,6 @@ mod history;
 mod import;
 mod import_facts;
 mod key;
-mod legacy;
 mod link_name;
 mod man;
 mod mon;

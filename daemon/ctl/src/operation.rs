@@ -5,8 +5,8 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringbeat_control::Client;
 use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationReport, OperationState};
-use ringbeat_control::{Client, ClientError, code};
 use ringbeat_core::limits::STATE_TEXT_MAX;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
@@ -25,16 +25,15 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) trait OperationChannel {
     type Error;
 
-    /// None: the daemon's release has no operations.
-    fn send(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, Self::Error>;
+    fn send(&mut self, action: &AdminAction) -> Result<OperationReport, Self::Error>;
 
     /// Repeats a request while the daemon is not ready for it.
-    fn request(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, Self::Error> {
+    fn request(&mut self, action: &AdminAction) -> Result<OperationReport, Self::Error> {
         poll::retry_while(
             READY_TIMEOUT,
             POLL,
             || self.send(action),
-            |answer| matches!(answer, Ok(Some(report)) if report.cause == Some(OperationCause::NotReady)),
+            |answer| matches!(answer, Ok(report) if report.cause == Some(OperationCause::NotReady)),
         )
     }
 
@@ -67,8 +66,7 @@ pub(crate) trait OperationChannel {
             }
             thread::sleep(POLL);
             match self.send(&AdminAction::Progress { id }) {
-                Ok(Some(next)) => (report, answered) = (next, Instant::now()),
-                Ok(None) => break,
+                Ok(next) => (report, answered) = (next, Instant::now()),
                 Err(error) if answered.elapsed() >= ANSWER_TIMEOUT => return Err(error),
                 Err(_) => {}
             }
@@ -80,15 +78,8 @@ pub(crate) trait OperationChannel {
 impl OperationChannel for Cluster<'_> {
     type Error = Failure;
 
-    fn send(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, Failure> {
-        match Client::connect(self.socket)?.admin(action) {
-            Err(ClientError::Refused(reply))
-                if reply.code == code::BAD_REQUEST && reply.message.contains("`admin`") =>
-            {
-                Ok(None)
-            }
-            report => Ok(Some(report?)),
-        }
+    fn send(&mut self, action: &AdminAction) -> Result<OperationReport, Failure> {
+        Ok(Client::connect(self.socket)?.admin(action)?)
     }
 }
 
@@ -121,9 +112,8 @@ pub(crate) fn catch_interrupts() -> std::io::Result<Arc<AtomicBool>> {
 /// Ends a cluster stop, if there is one.
 pub(crate) fn start_cluster(mut cluster: Cluster<'_>, reason: &str) -> Result<(), Failure> {
     let operations = cluster.client()?.detailed_failover()?.operations;
-    if operations.iter().any(|it| it.holds_resources && it.resource.is_none())
-        && let Some(begun) = cluster.request(&begin(Operation::StartCluster, reason))?
-    {
+    if operations.iter().any(|it| it.holds_resources && it.resource.is_none()) {
+        let begun = cluster.request(&begin(Operation::StartCluster, reason))?;
         let report = cluster.follow(accepted(begun)?, ANSWER_TIMEOUT, |_| ())?;
         cluster.output.narrate(|_| report.line() + "\n");
     }
@@ -133,7 +123,7 @@ pub(crate) fn start_cluster(mut cluster: Cluster<'_>, reason: &str) -> Result<()
 /// Passes an action on for a command on another node.
 pub(crate) fn relay(mut cluster: Cluster<'_>, action: &AdminAction) -> Result<Exit, Failure> {
     let report = cluster.send(action)?;
-    cluster.output.value(&report, |report, _| report.iter().map(|it| it.line() + "\n").collect())?;
+    cluster.output.value(&report, |report, _| report.line() + "\n")?;
     Ok(Exit::Fine)
 }
 

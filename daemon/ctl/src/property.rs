@@ -1,7 +1,6 @@
 //! `ringbeat property` and `ringbeat resource defaults`: settings for the whole cluster.
 
 use clap::Subcommand;
-use ringbeat_adapters::legacy::STOP_PROPERTY;
 use ringbeat_admin::edits::properties::{self, Section};
 use ringbeat_admin::settings::Attribute;
 use ringbeat_core::policy::desired::Desired;
@@ -66,9 +65,9 @@ pub(crate) fn run(
     let words = format!("{} {}", section.command(), pairs.collect::<Vec<_>>().join(" "));
     let change = Change { cluster, manner, words, about: Vec::new() };
     let applied = change.commit(|draft, _| properties::set(draft, section, &settings))?;
-    let names_stop = settings.iter().any(|it| it.name.to_lowercase().replace('-', "_") == STOP_PROPERTY);
+    let names_stop = settings.iter().any(|it| it.name.to_lowercase().replace('-', "_") == "stop_all_resources");
     if names_stop && !manner.check && !cluster.desired()?.cluster.stop_all_resources {
-        // Earlier releases stopped the cluster by that property, so scripts end a stop in this way.
+        // That also ends a `cluster stop`.
         operation::start_cluster(cluster, &change.reason())?;
     }
     change.finish(applied)

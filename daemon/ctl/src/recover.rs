@@ -9,7 +9,6 @@ use serde::Serialize;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::legacy;
 use crate::operation::{self, OperationChannel, accepted};
 use crate::table::Screen;
 
@@ -57,7 +56,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &RecoverOptions) -> Result<Exi
     // Before the members, so that a node whose loss has just cost the majority is not among them.
     let off = cluster.client()?.quorum()?.nodes.into_iter().map(|node| node.name).collect();
     let checked = daemon.request(&AdminAction::Check { operation: Operation::Recover { off } })?;
-    checked.map(accepted).transpose()?;
+    accepted(checked)?;
     let (name, quorum) = (cluster.client()?.status()?.cluster, cluster.client()?.quorum()?);
     let names = |is_member: bool| -> Vec<String> {
         quorum.nodes.iter().filter(|node| node.member == is_member).map(|node| node.name.clone()).collect()
@@ -66,15 +65,9 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &RecoverOptions) -> Result<Exi
     if !options.yes {
         confirm(cluster, &name, &members, &declared_off)?;
     }
-    let serving = match daemon
-        .request(&operation::begin(Operation::Recover { off: declared_off.clone() }, &options.reason))?
-    {
-        Some(begun) => {
-            daemon.follow(accepted(begun)?, TIMEOUT, |it| cluster.output.progress(it))?.state
-                == OperationState::Done
-        }
-        None => legacy::recover(&mut cluster.client()?, &declared_off, &options.reason, TIMEOUT)?,
-    };
+    let begun = daemon.request(&operation::begin(Operation::Recover { off: declared_off.clone() }, &options.reason))?;
+    let ended = daemon.follow(accepted(begun)?, TIMEOUT, |it| cluster.output.progress(it))?;
+    let serving = ended.state == OperationState::Done;
     cluster.output.progress("");
     cluster.output.value(&RecoveryReport { members, declared_off, serving }, RecoveryReport::render)?;
     Ok(if serving { Exit::Fine } else { Exit::NotAsWanted })

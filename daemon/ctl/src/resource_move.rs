@@ -100,7 +100,7 @@ fn is_known_to_all(mut cluster: Cluster<'_>, request: &Operation) -> Result<bool
         Err(Failure::Client(ClientError::Refused(reply))) if reply.code == code::BAD_REQUEST => Ok(false),
         // The group `ringbeat` may preview a move.
         Err(Failure::Client(ClientError::Refused(reply))) if reply.code == code::DENIED => Ok(true),
-        answer => Ok(answer?.is_some_and(|report| report.cause != Some(OperationCause::OlderRelease))),
+        answer => Ok(answer?.cause != Some(OperationCause::OlderRelease)),
     }
 }
 
@@ -153,7 +153,7 @@ fn carry_out(
         Operation::Move { name: name.clone(), node: node.to_owned(), promoted },
         &change.reason(),
     );
-    let begun = accepted(cluster.request(&request)?.unwrap_or_default())?;
+    let begun = accepted(cluster.request(&request)?)?;
     let since = Instant::now();
     let report = match manner.wait {
         Some(patience) => cluster.follow(begun, patience.0, |text| change.cluster.output.progress(text))?,

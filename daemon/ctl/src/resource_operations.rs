@@ -18,7 +18,7 @@ use crate::desired::change::{Applied, Change, Manner, Outcome, outcome_text};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::operation::{self, OperationChannel, accepted};
-use crate::{legacy, node};
+use crate::node;
 
 /// How long the commands wait unless told otherwise.
 const TIMEOUT: Span = Span(Duration::from_secs(300));
@@ -52,20 +52,13 @@ struct Refreshed {
     outcome: Option<Outcome>,
 }
 
-fn older_release() -> Failure {
-    Failure::Wish {
-        what: "nothing was changed: a daemon runs a release without this operation".to_owned(),
-        help: "upgrade all nodes first".to_owned(),
-    }
-}
-
 pub(crate) fn refresh(
     mut cluster: Cluster<'_>,
     RefreshOptions { name, node, wait }: &RefreshOptions,
 ) -> Result<Exit, Failure> {
     let (since, output) = (Instant::now(), cluster.output);
     let request = operation::begin(Operation::Refresh { name: name.clone(), node: node.clone() }, "");
-    let begun = accepted(cluster.request(&request)?.ok_or_else(older_release)?)?;
+    let begun = accepted(cluster.request(&request)?)?;
     let operation = cluster.follow(begun, wait.unwrap_or(TIMEOUT).0, |it| output.progress(it))?;
     output.progress("");
     let rest = wait.map(|it| Span(it.0.saturating_sub(since.elapsed())));
@@ -134,17 +127,12 @@ pub(crate) fn restart(mut cluster: Cluster<'_>, case: &RestartOptions) -> Result
     };
     if manner.check {
         let checked = cluster.send(&AdminAction::Check { operation })?;
-        checked.filter(|it| it.cause == Some(OperationCause::Configuration)).map(accepted).transpose()?;
+        if checked.cause == Some(OperationCause::Configuration) {
+            accepted(checked)?;
+        }
         return change.finish(preview);
     }
     let begun = cluster.request(&operation::begin(operation, &change.reason()))?;
-    let Some(begun) = begun.filter(|it| it.cause != Some(OperationCause::OlderRelease)) else {
-        return if node.is_some() {
-            Err(older_release())
-        } else {
-            legacy::restart(&change, name, before, patience)
-        };
-    };
     let since = Instant::now();
     let report = cluster.follow(accepted(begun)?, patience.0, |it| change.cluster.output.progress(it))?;
     cluster.output.progress("");

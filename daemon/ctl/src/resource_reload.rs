@@ -63,7 +63,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &ReloadOptions) -> Result<Exit
         node: node.clone(),
         signal: signal.clone(),
     };
-    let report = crate::legacy::ask_members(&mut cluster.client()?, request)?;
+    let report: InspectionReport = cluster.client()?.admin(&request)?;
     let results: Vec<_> = rows.iter().map(|row| result_of(row, &report)).collect();
     cluster.output.value(&results, |results, _| results.iter().map(line).collect())?;
     Ok(if results.iter().all(|it| it.reason.is_none()) { Exit::Fine } else { Exit::NotAsWanted })
@@ -71,14 +71,10 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &ReloadOptions) -> Result<Exit
 
 fn result_of(row: &Row, report: &InspectionReport) -> ReloadResult {
     let node = row.node.clone().unwrap_or_default();
-    // An older release's finding is about the whole request.
     let is_about_it =
-        |it: &&FindingReport| it.node == node && [&row.resource, &row.own(), ""].contains(&it.of.as_str());
+        |it: &&FindingReport| it.node == node && [&row.resource, &row.own()].contains(&&it.of);
     let failed = |reason: &str| ("not reloaded", Some(reason.to_owned()));
     let (outcome, reason) = match report.findings.iter().find(is_about_it) {
-        Some(finding) if finding.of.is_empty() => {
-            failed("that node's release cannot reload resources; upgrade it")
-        }
         Some(finding) if finding.is_error => failed(&finding.what),
         Some(_) => ("reloaded", None),
         None if report.silent.contains(&node) => {

@@ -155,7 +155,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Why(options) => crate::history::why::run(cluster, options),
         Verb::Report(options) => crate::bug_report::run(cluster, options),
         Verb::Stats => output.value(&connect(arguments)?.stats()?, render::stats),
-        Verb::Handover { ms } => output.value(&hand_over(&mut connect(arguments)?, *ms)?, render::handover),
+        Verb::Handover { ms } => output.value(&connect(arguments)?.handover(*ms)?, render::handover),
         Verb::Config { verb: ConfigVerb::Check { file, force } } => {
             desired::check::check(cluster, file.as_deref(), *force)
         }
@@ -167,16 +167,6 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Completions { shell } => completions(output, *shell),
         Verb::Stalls => output.raw(format!("{}\n", crate::setup::stalls::longest_us()).as_bytes()),
         Verb::Man { directory } => man::write_pages(directory),
-    }
-}
-
-fn hand_over(client: &mut Client, ms: Option<u32>) -> Result<HandoverReport, ClientError> {
-    match client.handover(ms.unwrap_or(10_000)) {
-        // A daemon before 0.4.0 allows only `daemon_stall_ms`.
-        Err(ClientError::Refused(error)) if ms.is_none() && error.code == code::OUT_OF_RANGE => {
-            client.handover(1000)
-        }
-        result => result,
     }
 }
 

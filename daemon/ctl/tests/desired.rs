@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::thread;
 
+use ringbeat_control::admin::{OperationReport, OperationState};
 use ringbeat_control::{
     ChangeReport, Committed, ErrorReply, FailoverReport, FencingReport, FindingReport, InspectionReport,
     QuorumNode, QuorumReport, Request, Response, StateReport, code, encode, parse_request,
@@ -117,7 +118,12 @@ impl Node {
                 while reader.read_until(b'\n', &mut line).expect("a request") > 0 {
                     let answer = match parse_request(&line) {
                         Ok(request) => daemon.answer(request),
-                        // As release 0.3.0 answers `admin`.
+                        Err(_) if String::from_utf8_lossy(&line).contains("restart_resource") => {
+                            let mut report = OperationReport::default();
+                            report.state = OperationState::Done;
+                            encode(&Response::Ok(report))
+                        }
+                        // It knows no other operation, as release 0.5.0 knows no move.
                         Err(error) => encode(&Response::<()>::Error(error)),
                     };
                     stream.write_all(&answer).expect("it listens");

@@ -202,7 +202,7 @@ mod tests {
     fn what_this_build_does_not_know_is_told() {
         let web = "[[resource]]\nname = \"web\"\nkind = \"service\"\n";
         assert_eq!(read(web).map(|wanted| wanted.resources.len()), Ok(1));
-        let marked = format!("{}{web}", ringbeat_control::NEEDS_OPTIONAL_INTERFACE);
+        let marked = format!("address_without_interface = true\n{web}");
         assert!(read(&marked).is_ok() && parse(&marked).is_err());
         let finding = read(&format!("{web}colour = \"green\"\n")).expect_err("a later build's");
         assert!(finding.is_error && finding.what.contains("unknown field `colour`"), "{finding:?}");

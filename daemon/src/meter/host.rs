@@ -17,7 +17,7 @@ pub(super) fn facts(config: &Config) -> Option<HostFacts> {
         link: link.id,
         interface: link.interface.clone(),
         driver: interface_driver(&link.interface).unwrap_or_default(),
-        hook: link.hook().name().to_owned(),
+        hook: link.datapath.hook.name().to_owned(),
         interval_ms: link.interval_us as f64 / 1000.0,
         timeout_ms: link.deadline_us as f64 / 1000.0,
     };

@@ -428,7 +428,9 @@ impl Links {
 impl LinkView {
     pub(super) fn detailed(&self, report: LinkReport) -> DetailedLinkReport {
         let (state, mut link) = (&self.binding.datapath, DetailedLinkReport::from(report));
-        link.datapath.hook = if state.mode == Mode::Tc { DatapathHook::Tc } else { link.hook() };
+        if state.mode == Mode::Tc {
+            link.datapath.hook = DatapathHook::Tc;
+        }
         (link.datapath.reason, link.datapath.is_postponed) = (state.reason, state.is_postponed);
         link.datapath.bond.clone_from(&state.bond);
         link.datapath.remedy.clone_from(&state.refusal.remedy);

@@ -112,21 +112,6 @@ fn abandoned_stop(ctx: &mut Ctx) -> Result<()> {
     ensure!(ringbeat(&n2, "resources", 0)?.contains("cluster stop:"));
     ringbeat(&n2, "property unset stop_all_resources", 0)?;
     has_started(&lab, 2)?;
-
-    ctx.step("a stop by the command of release 0.3.0 ends with the next start");
-    let stop = [
-        "property",
-        "set",
-        "stop_all_resources=true",
-        "--wait",
-        "--reason",
-        "until the cluster starts again",
-    ];
-    ensure!(n1.output("ringbeat", &stop)?.status.success());
-    lab.nodes().try_for_each(|node| node.stop(PATIENCE).map(drop))?;
-    lab.start_all()?;
-    has_started(&lab, 3)?;
-    ensure!(!ringbeat(&n2, "config show", 0)?.contains("stop_all_resources"));
     lab.down()
 }
 

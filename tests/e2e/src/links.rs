@@ -498,7 +498,7 @@ fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     all_up(&lab)?;
     ensure!(before.len() == 3 && attached()? == before, "{before:?} became {:?}", attached()?);
     let bridged = crate::support::expect::detailed_link(&n1, 0)?;
-    ensure!(bridged.hook().name() == "tc" && bridged.fallback.is_some(), "{bridged:?}");
+    ensure!(bridged.datapath.hook.name() == "tc" && bridged.fallback.is_some(), "{bridged:?}");
     lab.down()
 }
 

@@ -168,7 +168,7 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
                 "the driver got another program"
             );
             // From 0.4.0 on, the driver has a stub, behind which the program is replaced.
-            let hook: &str = crate::support::expect::detailed_link(&node, 0)?.hook().name();
+            let hook: &str = crate::support::expect::detailed_link(&node, 0)?.datapath.hook.name();
             ensure!(
                 hook == if release < "0.4.0" { "tc" } else { "native" },
                 "heartbeats are answered at {hook}"

@@ -70,7 +70,7 @@ fn start(ctx: &Ctx, datapath: &str) -> Result<Lab> {
 
 fn faults(ctx: &mut Ctx, datapath: &str) -> Result<()> {
     let lab = start(ctx, datapath)?;
-    let hook = detailed_link(&lab.node("n1")?, 0)?.hook();
+    let hook = detailed_link(&lab.node("n1")?, 0)?.datapath.hook;
     ensure!((hook == DatapathHook::Socket) == (datapath == "socket"), "{hook:?}");
     ctx.step("a near miss is there when the screen opens");
     let recorded = MeasureRequest::Links { is_local: true };

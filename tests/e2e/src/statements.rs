@@ -134,6 +134,6 @@ fn new_cluster(ctx: &mut Ctx) -> Result<()> {
     }
     let with_track = format!("{WEB}[[track]]\nname = 'dns'\ncommand = ['/bin/true']\n");
     let (code, text) = command(&n1, &with_track, &["--check"])?;
-    ensure!(code != 0 && text.contains("no quorum") && !text.contains("older release"), "{text}");
+    ensure!(code != 0 && text.contains("no quorum"), "{text}");
     lab.down()
 }

@@ -58,16 +58,13 @@ impl FailoverNode {
     fn load(
         &mut self,
         entry: &Entry,
-        (mut desired, error): Reading,
+        (desired, error): Reading,
         stored: StoredHistory<'_>,
     ) -> LoadedConfiguration {
         let version: Version = version_of(entry);
         let is_partial: bool = error.is_some();
         self.read_error =
             error.map(|why| format!("this version cannot apply the cluster configuration: {why}"));
-        if !is_partial {
-            legacy::add_stop(&mut desired, stored.history, entry.version);
-        }
         let needs_fallback: bool = is_partial && self.controller.machine().member().is_unconfirmed();
         let fallback = if needs_fallback { stored.last_read(version) } else { None };
         LoadedConfiguration { version, desired, is_partial, fallback }
@@ -87,18 +84,15 @@ impl FailoverNode {
         let (text, notes) = Notes::split(&last_text);
         // The controller has not seen notes that this version cannot read, and would overwrite them.
         stored::parse_notes(notes).map_err(|error| error.to_string())?;
-        let Proposal { mut notes, author, reason, .. } = proposal;
-        let (text, author, reason) = match legacy::remove_stop(&mut notes, text) {
-            Some((text, reason)) => (Cow::Owned(text), "cluster start".to_owned(), reason),
-            None => (Cow::Borrowed(text), author.unwrap_or_else(|| OWN_AUTHOR.to_owned()), reason),
-        };
+        let Proposal { notes, author, reason, .. } = proposal;
+        let author = author.unwrap_or_else(|| OWN_AUTHOR.to_owned());
         let notes = stored::notes_text(&notes).map_err(|error| error.to_string())?;
         Ok(Change {
             from: last.version,
             author,
             time_ms: self.wall_ms(),
             reason,
-            value: Notes::join(&text, &notes).into(),
+            value: Notes::join(text, &notes).into(),
         })
     }
 }

@@ -36,30 +36,6 @@ pub fn cluster_findings(snapshot: &ClusterSnapshot, config: Option<&Config>) -> 
     findings
 }
 
-/// What can be said without a snapshot, which an older daemon refuses.
-pub fn quorum_only(status: &Status, refusal: &ErrorReply) -> [Finding; 2] {
-    let quorum = if status.quorate {
-        Finding::good("quorum", "the cluster has quorum")
-    } else {
-        Finding::new(
-            "quorum",
-            Health::Bad,
-            "no quorum",
-            "run `ringbeat quorum` to see which votes are missing",
-        )
-    };
-    let found = format!("cannot check nodes and resources: {}", refusal.message);
-    [
-        quorum,
-        Finding::new(
-            "nodes",
-            Health::Warning,
-            found,
-            "if Ringbeat was upgraded, run `systemctl restart ringbeatd`",
-        ),
-    ]
-}
-
 /// A new cluster has no members until all nodes are heard. That is no fault of those that are.
 fn is_waiting(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> bool {
     let (status, peers) = (&snapshot.status, || snapshot.peers.iter().filter(|it| !it.own));

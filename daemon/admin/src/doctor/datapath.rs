@@ -26,7 +26,7 @@ fn describe(link: &DetailedLinkReport) -> String {
 }
 
 fn advice(link: &DetailedLinkReport) -> Option<String> {
-    let hook: DatapathHook = link.hook();
+    let hook: DatapathHook = link.datapath.hook;
     if link.datapath.is_postponed {
         return Some(
             "at a convenient time, stop ringbeatd and start it again; that moves the node's resources, and may reset the NIC"

@@ -9,7 +9,6 @@ const TCX: &str = "tcx";
 
 /// One finding for each feature that the daemon reports.
 pub fn kernel_findings(features: &[KernelFeature]) -> Vec<Finding> {
-    // A daemon before 0.3.0 has no substitute for the timer.
     let has_xdp_restart = features.iter().any(|it| it.name == "graceful_restart" && it.available);
     let finding = |KernelFeature { name, available, detail, without }: &KernelFeature| {
         let (health, found, advice) = match (available, name.as_str()) {

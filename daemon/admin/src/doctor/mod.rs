@@ -18,7 +18,7 @@ mod safety;
 use serde::Serialize;
 
 pub use self::client_networks::client_network_finding;
-pub use self::cluster::{cluster_findings, quorum_only};
+pub use self::cluster::cluster_findings;
 pub use self::devices::device_findings;
 pub use self::kernel::kernel_findings;
 pub use self::node::NodeCheck;

@@ -50,9 +50,8 @@ impl NodeCheck {
         let events: Vec<EventRecord> = client.events(None, None)?;
         let check =
             Self::new(client.status()?, links, client.stats()?, events, Timestamp::now().as_millisecond());
-        // An older daemon has no log.
         Ok(Self {
-            log: client.ask(Request::EventLog).unwrap_or_default(),
+            log: client.ask(Request::EventLog)?,
             witnesses: client
                 .quorum()
                 .into_iter()

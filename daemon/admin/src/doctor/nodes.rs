@@ -29,7 +29,6 @@ fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) ->
     for report in others.findings.into_iter().filter(|report| report.node != own || report.of == STATE_DISK) {
         let health = if report.is_error { Health::Bad } else { Health::Warning };
         let finding = match report.of.as_str() {
-            "" => unchecked("the daemon is too old to be checked from here"),
             crate::snapshot::witness::PROBLEMS => continue,
             check @ (SETTINGS | "links") if report.hint.is_empty() => Finding::good(check, report.what),
             check => Finding::new(check, health, report.what, report.hint),
@@ -129,7 +128,6 @@ mod tests {
             findings: vec![
                 report("n1", SETTINGS, "lan"),
                 FindingReport { hint: "check the cable".to_owned(), ..report("n1", "links", "lossy") },
-                report("n3", "", "unknown field"),
             ],
             silent: vec!["n4".to_owned()],
             away: Vec::new(),
@@ -141,7 +139,6 @@ mod tests {
             warnings,
             [
                 "on n1, n2: lossy",
-                "on n3: the daemon is too old to be checked from here",
                 "on n4: no answer to the request for its checks",
                 "the nodes differ: on n2: fast; on n1: lan",
             ]

@@ -11,7 +11,7 @@ pub struct DetailedLinkReport {
     /// The part that every release has. Its `mode` is `generic` for [`DatapathHook::Tc`].
     #[serde(flatten)]
     pub report: LinkReport,
-    /// Empty from a daemon before 0.4.0.
+    /// Where heartbeats are answered, and why there.
     #[serde(default)]
     pub datapath: DatapathReport,
     /// The timeout is being changed, and the longer of the former and the configured one is still in force.
@@ -20,19 +20,9 @@ pub struct DetailedLinkReport {
 }
 
 impl DetailedLinkReport {
-    /// The hook, also from a daemon before 0.4.0.
-    pub const fn hook(&self) -> DatapathHook {
-        match (self.datapath.hook, self.report.mode) {
-            (DatapathHook::Unknown, Mode::Native) => DatapathHook::Native,
-            (DatapathHook::Unknown, Mode::Generic) => DatapathHook::Generic,
-            (DatapathHook::Unknown, Mode::Socket) => DatapathHook::Socket,
-            (hook, _) => hook,
-        }
-    }
-
     /// The hook and its reason, in words.
     pub fn choice(&self) -> String {
-        let (hook, reason) = (self.hook(), self.datapath.reason.text());
+        let (hook, reason) = (self.datapath.hook, self.datapath.reason.text());
         match &self.report.fallback {
             Some(why) => format!("fell back to {hook}: {why}"),
             None if reason.is_empty() => hook.to_string(),
@@ -46,7 +36,12 @@ impl DetailedLinkReport {
 
 impl From<LinkReport> for DetailedLinkReport {
     fn from(report: LinkReport) -> Self {
-        Self { report, datapath: DatapathReport::default(), has_interim_timing: false }
+        let hook = match report.mode {
+            Mode::Native => DatapathHook::Native,
+            Mode::Generic => DatapathHook::Generic,
+            Mode::Socket => DatapathHook::Socket,
+        };
+        Self { report, datapath: DatapathReport { hook, ..DatapathReport::default() }, has_interim_timing: false }
     }
 }
 

@@ -136,13 +136,11 @@ impl Wishes {
     /// Nothing is on its way.
     pub(super) fn is_done(&self) -> bool {
         let Self { cleanups, sent, refreshes, fencing, attributes } = self;
-        // Beside an older release a refresh is never sent.
-        let is_refreshing: bool = refreshes.iter().any(|(_, is_sent)| *is_sent);
         cleanups.is_empty()
             && sent.is_empty()
             && fencing.is_empty()
             && attributes.is_empty()
-            && !is_refreshing
+            && refreshes.is_empty()
     }
 }
 

@@ -272,7 +272,7 @@ fn peer_result(plan: &TestPlan, target: &TestTarget, result: TestTargetReport) -
         link: link.id,
         interface: link.interface.clone(),
         mode: link.mode,
-        hook: link.hook(),
+        hook: link.datapath.hook,
         interval_ms: to_ms(tested.interval_us * 1000),
         timeout_ms: to_ms(tested.deadline_us * 1000),
         detection: Detection::new(tested.samples, tested.false_alarms),

@@ -105,15 +105,8 @@ struct ProfileResult {
 pub(crate) fn run(cluster: &Cluster<'_>, options: &TuneOptions) -> Result<Exit, Failure> {
     let mut plan = TestPlan::new(cluster, &options.selection)?;
     let is_interrupted = catch_interrupts()?;
-    let mut timings: Vec<Timing> = Timing::steps().collect();
-    let mut watched: Vec<Watched> = match watch(cluster, options, &mut plan, &timings, &is_interrupted) {
-        // A daemon before 0.5.0 knows only the profiles.
-        Err(Failure::Client(ClientError::Refused(reply))) if reply.code == code::BAD_REQUEST => {
-            timings.retain(|timing| timing.profile().is_some());
-            watch(cluster, options, &mut plan, &timings, &is_interrupted)?
-        }
-        watched => watched?,
-    };
+    let timings: Vec<Timing> = Timing::steps().collect();
+    let mut watched: Vec<Watched> = watch(cluster, options, &mut plan, &timings, &is_interrupted)?;
     plan.skipped.dedup();
     watched.retain(|(target, ..)| !plan.skipped.iter().any(|it| it.peer == target.peer && it.link.is_none()));
     if watched.is_empty() {

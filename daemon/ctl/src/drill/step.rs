@@ -100,7 +100,7 @@ impl DrillStep {
             "cluster drill",
         );
         let mut report = operation::accepted(
-            cluster.request(&request)?.ok_or_else(|| refusal("this daemon has no drills", "restart it"))?,
+            cluster.request(&request)?,
         )?;
         let has_claim = desired
             .resources

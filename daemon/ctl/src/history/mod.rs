@@ -27,35 +27,20 @@ pub(crate) fn load(cluster: &Cluster<'_>) -> Result<Vec<EventRecord>, Failure> {
             return Ok(logged);
         }
     };
-    let directory: Option<PathBuf> = match client.ask::<EventLogReport>(Request::EventLog) {
-        Ok(report) => {
-            if let Some(error) = &report.error {
-                cluster
-                    .output
-                    .warn(&format!("the event log is incomplete, because it cannot be written: {error}"));
+    let EventLogReport { directory, error, .. } = client.ask(Request::EventLog)?;
+    if let Some(error) = error {
+        cluster.output.warn(&format!("the event log is incomplete, because it cannot be written: {error}"));
+    }
+    let logged = event_log::read(&directory).unwrap_or_else(|error| {
+        cluster.output.warn(&match error.kind() {
+            std::io::ErrorKind::PermissionDenied => {
+                "only root can read this node's events from before the daemon's start".to_owned()
             }
-            Some(report.directory)
-        }
-        Err(ClientError::Refused(_)) => {
-            cluster
-                .output
-                .warn("this daemon is too old to keep an event log; only events since its start are shown");
-            None
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let logged = directory.map(|directory| {
-        event_log::read(&directory).unwrap_or_else(|error| {
-            cluster.output.warn(&match error.kind() {
-                std::io::ErrorKind::PermissionDenied => {
-                    "only root can read this node's events from before the daemon's start".to_owned()
-                }
-                _ => format!("cannot read the event log in {}: {error}", directory.display()),
-            });
-            Vec::new()
-        })
+            _ => format!("cannot read the event log in {}: {error}", directory.display()),
+        });
+        Vec::new()
     });
-    Ok(event_log::merge(logged.unwrap_or_default(), client.events(None, None)?))
+    Ok(event_log::merge(logged, client.events(None, None)?))
 }
 
 /// The resources that a name stands for: itself, unless the cluster configuration makes it a group or a clone.

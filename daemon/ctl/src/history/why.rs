@@ -62,7 +62,7 @@ impl Answer<'_> {
     fn search(&mut self, query: &HistoryQuery, events: &[EventRecord], members: Option<&Cluster<'_>>) {
         let request = ringbeat_adapters::members::history_action(query.clone());
         let report = members
-            .and_then(|it| crate::legacy::ask_members(&mut it.client().ok()?, request).ok())
+            .and_then(|it| it.client().ok()?.admin::<ringbeat_control::InspectionReport>(&request).ok())
             .unwrap_or_default();
         self.missing = [report.silent, report.away].concat();
         let mut histories: BTreeMap<String, NodeHistory> = BTreeMap::new();

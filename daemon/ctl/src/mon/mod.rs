@@ -61,7 +61,7 @@ fn once(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let mut snapshot = cluster.client()?.snapshot()?;
     let details = SnapshotDetails::fetch(&mut cluster.client()?)?;
     if witness::is_witness(&snapshot) {
-        let answers = crate::legacy::ask_members(&mut cluster.client()?, AdminAction::CheckNodes {});
+        let answers = cluster.client()?.admin(&AdminAction::CheckNodes {});
         witness::adopt_problems(&mut snapshot, &answers.unwrap_or_default());
     }
     let whole = FullSnapshot { cluster: &snapshot, details: &details };

@@ -61,7 +61,7 @@ fn link_table(links: &[DetailedLinkReport], screen: Screen) -> Table {
             Cell::from(&link.interface),
             Cell::maybe((link.ifindex != 0).then_some(link.ifindex)),
             Cell::state(link.state.name()),
-            Cell::from(link.hook().name()),
+            Cell::from(link.datapath.hook.name()),
             Cell::from(if link.forced { "yes" } else { "no" }),
             Cell::from(&link.address),
             Cell::from(link.port.to_string()),
@@ -86,7 +86,7 @@ fn note(link: &DetailedLinkReport) -> String {
     let reason = link.reason.as_ref().map(|reason| format!("{}: {reason}", link.state));
     let is_notable = link.fallback.is_some()
         || link.datapath.is_postponed
-        || link.hook() == DatapathHook::Tc && !link.forced;
+        || link.datapath.hook == DatapathHook::Tc && !link.forced;
     reason.into_iter().chain(is_notable.then(|| link.choice())).collect::<Vec<_>>().join("; ")
 }
 

@@ -119,12 +119,9 @@ pub(super) fn check_store(shell: &mut NodeShell) -> Result<(), SetupError> {
 impl OperationChannel for NodeShell {
     type Error = SetupError;
 
-    fn send(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, SetupError> {
+    fn send(&mut self, action: &AdminAction) -> Result<OperationReport, SetupError> {
         let quoted = serde_json::json!(action).to_string().replace('\'', r"'\''");
-        // An older command does not know the verb.
-        let script = format!(
-            "if ringbeat cluster relay --help >/dev/null 2>&1; then ringbeat -o json cluster relay '{quoted}'; else echo null; fi"
-        );
+        let script = format!("ringbeat -o json cluster relay '{quoted}'");
         let output = self.run("ask ringbeatd", &script, STEP_TIMEOUT)?;
         let report = serde_json::from_str(&output.stdout).ok().filter(|_| output.succeeded);
         report.ok_or_else(|| failure(self, "cluster relay", &(output.stdout + &output.stderr)))

@@ -72,7 +72,7 @@ impl TestBed<'_> {
         self.lab.start_all()?;
         self.check()?;
         let link = detailed_link(&self.n1, 0)?;
-        ensure!(link.hook().name() == self.setup.hook(), "{}", link.choice());
+        ensure!(link.datapath.hook.name() == self.setup.hook(), "{}", link.choice());
         ensure!(command(&self.n1, &["status"])?.1.contains(&link.choice()), "`status` lacks the choice");
         if self.setup.1 == Layout::Bond {
             self.follow_doctor()?;

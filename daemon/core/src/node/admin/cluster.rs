@@ -123,17 +123,9 @@ impl AdminMachine {
         Self { mutation, ..Self::default() }
     }
 
-    /// `has_resources`: the previous daemon has left some, or has handed over.
-    pub(crate) fn restore(&mut self, saved: &RunningState, has_resources: bool, stored: Option<&Desired>) {
+    pub(crate) fn restore(&mut self, saved: &RunningState, stored: Option<&Desired>) {
         let stored = || stored.iter().flat_map(|it| &it.notes.operations);
-        self.journal.current = match &saved.operations {
-            Some(saved) => saved.ahead.clone(),
-            // It was of an older release, and has served without regard to them.
-            None => {
-                let ignored = stored().filter(|it| has_resources && !it.is_property && !it.phase.has_ended());
-                ignored.map(|it| StoredOperation { phase: OperationPhase::Cancelled, ..it.clone() }).collect()
-            }
-        };
+        self.journal.current = saved.operations.as_ref().map(|saved| saved.ahead.clone()).unwrap_or_default();
         let stop = stored().find(|it| it.stops_cluster() && it.phase != OperationPhase::Stopping);
         if saved.is_active {
             self.start.inherited_stop = saved.operations.as_ref().and_then(|saved| saved.inherited_stop);
@@ -409,7 +401,7 @@ impl AdminMachine {
         let is_ready = self.configured.is_some() && facts.may_act();
         if is_ready {
             // An older coordinator would leave them in the notes, for a later one to carry out.
-            let is_unknown = |it: &StoredOperation| !it.is_property && facts.protocol < it.least_protocol();
+            let is_unknown = |it: &StoredOperation| facts.protocol < it.least_protocol();
             self.end_all(is_unknown, OperationPhase::Cancelled, facts.now_ns);
             // Two moves of one resource would pull it to two nodes.
             let moves: Vec<StoredOperation> =

@@ -39,7 +39,7 @@ impl Controller {
         }
         let desired = stored.as_ref().map(|it| &*it.desired);
         let has_resources = saved.failover.is_some() || !resources.is_empty() || !addresses.is_empty();
-        self.admin.restore(&saved.running, has_resources, desired);
+        self.admin.restore(&saved.running, desired);
         self.saved.operations = Some(self.admin.save());
         if !has_resources && saved.running == RunningState::default() {
             self.give(Input::Booted);

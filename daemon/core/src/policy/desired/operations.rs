@@ -99,9 +99,6 @@ pub struct StoredOperation {
     /// Of a drill: a digest of the configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<u32>,
-    /// It stands for the `stop_all_resources` by which an older release has stopped the cluster, and is in no notes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_property: bool,
 }
 
 impl StoredOperation {
@@ -118,7 +115,6 @@ impl StoredOperation {
             places,
             homes,
             digest,
-            is_property: false,
         }
     }
 
@@ -169,7 +165,7 @@ impl StoredOperation {
             );
         }
         let is_returning = self.phase == OperationPhase::Starting && !self.places.is_empty();
-        self.phase.holds() != self.is_property || is_returning
+        self.phase.holds() || is_returning
     }
 
     /// Makes the changes that the planner is to see.

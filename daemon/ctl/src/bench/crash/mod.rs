@@ -139,7 +139,7 @@ fn fail_once(
     let request =
         operation::begin(Operation::Silence { node: plan.node.clone(), ms: plan.silence_ms }, "bench crash");
     let begun: OperationReport =
-        operation::accepted(cluster.request(&request)?.ok_or_else(plan::older_release)?)?;
+        operation::accepted(cluster.request(&request)?)?;
     let ended: OperationReport = cluster.follow(begun, RUN_TIMEOUT, |_| ())?;
     let prober: Option<String> = probe.facts().map(|facts| facts.node);
     let stamps: BTreeMap<String, FailureStamps> = probe.stamps(&plan.node)?;

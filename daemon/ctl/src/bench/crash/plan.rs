@@ -10,7 +10,7 @@ use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_control::admin::{AdminAction, Operation};
-use ringbeat_control::{ClientError, ClusterSnapshot, HealthLevel, code};
+use ringbeat_control::{ClusterSnapshot, HealthLevel};
 use ringbeat_core::node::admin::{RefusalReason, SILENCE_MAX_MS, plan_silence, silence_protection_ms};
 use ringbeat_core::policy::desired::{Desired, Fence, OperationKind, StoredOperation};
 use ringbeat_core::policy::scene::holders;
@@ -59,10 +59,6 @@ pub(super) struct CrashPlan {
     pub(super) bystanders: Vec<String>,
 }
 
-pub(super) fn older_release() -> Failure {
-    refusal("this node's daemon cannot cause real failures", "upgrade all nodes, and restart their daemons")
-}
-
 /// Waits until `mon` is OK, and the loss of `node` is forecast to be survived.
 pub(super) fn await_readiness(
     cluster: Cluster<'_>,
@@ -109,12 +105,7 @@ impl CrashPlan {
             .unwrap_or(u32::MAX);
         let check =
             AdminAction::Check { operation: Operation::Silence { node: node.clone(), ms: silence_ms } };
-        match cluster.request(&check) {
-            Err(Failure::Client(ClientError::Refused(reply))) if reply.code == code::BAD_REQUEST => {
-                return Err(older_release());
-            }
-            answer => drop(operation::accepted(answer?.ok_or_else(older_release)?)?),
-        }
+        operation::accepted(cluster.request(&check)?)?;
         let silence = StoredOperation {
             node: Some(node.clone()),
             ..StoredOperation::new(0, OperationKind::Silence(silence_ms))

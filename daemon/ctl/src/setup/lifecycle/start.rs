@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use ringbeat_adapters::legacy::{START_REASON, STOP_PROPERTY, pending_stop};
 use ringbeat_admin::states::{FailoverPhase, StoreState};
 use ringbeat_control::admin::{Operation, OperationState};
-use ringbeat_control::{QuorumReport, StateReport};
+use ringbeat_control::{ChangeReport, QuorumReport, StateReport};
 use serde_json::Value;
 
 use super::NodeSelection;
@@ -74,18 +73,27 @@ fn advance(shell: &mut NodeShell, names: &[String]) -> Result<Option<String>, Se
         return Ok(Some(format!("the configuration store is {}", store.standing)));
     }
     // A daemon does this at its start, but after an interrupted stop none may have started.
-    match shell.send(&operation::begin(Operation::StartCluster, "cluster start --all"))? {
-        Some(report) if report.state != OperationState::Done => return Ok(Some(report.line())),
-        None if pending_stop(store.changes.iter(), |it| &it.reason).is_some() => {
-            let _ =
-                query::<Value>(shell, &format!("property unset {STOP_PROPERTY} --reason '{START_REASON}'"))?;
-            return Ok(Some(format!("{STOP_PROPERTY} is still set")));
-        }
-        _ => {}
+    let report = shell.send(&operation::begin(Operation::StartCluster, "cluster start --all"))?;
+    if report.state != OperationState::Done {
+        return Ok(Some(report.line()));
+    }
+    if is_stopped_by_property(&store.changes) {
+        let _ = query::<Value>(shell, "property unset stop_all_resources --reason 'the cluster has started again'")?;
+        return Ok(Some("stop_all_resources is still set".to_owned()));
     }
     let overview: Value = ask(shell, "resources")?;
     let phase = FailoverPhase::of(overview["standing"].as_str().unwrap_or_default());
     let is_idle = (phase.is_settled() || phase == FailoverPhase::Witness)
         && overview["version"].as_str() == store.version.as_deref();
     Ok((!is_idle).then(|| "the cluster still has pending actions".to_owned()))
+}
+
+/// Releases up to 0.3.0 stopped a cluster by setting `stop_all_resources` with a certain reason. A later change may have set or
+/// removed the property, and then it is the administrator's.
+fn is_stopped_by_property(changes: &[ChangeReport]) -> bool {
+    let may_set = |change: &&ChangeReport| {
+        change.reason.starts_with("config ")
+            || change.reason.to_lowercase().replace('-', "_").contains("stop_all_resources")
+    };
+    changes.iter().rfind(may_set).is_some_and(|change| change.reason.ends_with("until the cluster starts again"))
 }

@@ -1,24 +1,21 @@
 //! Stops daemons. If no node remains, resources stop first, in their order and while there is quorum.
 
-use ringbeat_adapters::legacy::{STOP_PROPERTY, STOP_REASON};
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::span::Span;
 use ringbeat_admin::states::StoreState;
 use ringbeat_control::admin::{Operation, OperationCause, OperationState};
 use ringbeat_control::{InstanceState, QuorumNode, QuorumReport, StateReport};
-use ringbeat_core::policy::desired::NoQuorumPolicy;
 use ringbeat_core::policy::{Plan, Task};
 use ringbeat_core::quorum::Voters;
 use serde::Deserialize;
 
 use super::NodeSelection;
 use super::nodes::SelectedNodes;
-use crate::exit::Exit;
 use crate::operation::{self, OperationChannel};
 use crate::output::Output;
 use crate::setup::error::{ErrorKind, SetupError};
 use crate::setup::install::STOP_TIMEOUT;
-use crate::setup::shell::{NodeShell, STEP_TIMEOUT, on_all};
+use crate::setup::shell::{NodeShell, on_all};
 use crate::setup::verify::{ask, query};
 
 /// The needed part of `ringbeat resources`.
@@ -32,7 +29,6 @@ struct ResourceRow {
     resource: String,
     node: Option<String>,
     state: String,
-    why: String,
 }
 
 pub(super) fn run(
@@ -116,11 +112,6 @@ fn leaves_sole_survivor(
 
 fn stop_resources(output: Output, shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {
     let begun = shell.request(&operation::begin(Operation::StopCluster, "cluster stop --all"))?;
-    let Some(begun) = begun.filter(|it| it.cause != Some(OperationCause::OlderRelease)) else {
-        check_policy(shell)?;
-        output.narrate(|_| "Stopping all resources\n".to_owned());
-        return stop_by_property(shell, wait);
-    };
     if begun.state == OperationState::Refused {
         let help = format!("nothing was changed; {}", begun.next_step.unwrap_or_default());
         return Err(SetupError::new(ErrorKind::Refused, begun.text, &help));
@@ -176,46 +167,4 @@ fn warn_of_stranded(output: Output, shell: &mut NodeShell, leaving: &[String]) -
         }
     }
     Ok(())
-}
-
-/// The last node always loses quorum before it stops.
-fn check_policy(shell: &mut NodeShell) -> Result<(), SetupError> {
-    let text = ask::<StateReport>(shell, "config show")?.value.unwrap_or_default();
-    if crate::desired::parse_stored(&text)
-        .is_ok_and(|it| it.cluster.no_quorum_policy == NoQuorumPolicy::Suicide)
-    {
-        let help = "nothing was changed; first run `ringbeat property set no_quorum_policy=stop`";
-        return Err(SetupError::new(
-            ErrorKind::Refused,
-            "no_quorum_policy is suicide, so the last node would fence itself",
-            help,
-        ));
-    }
-    Ok(())
-}
-
-/// For a cluster with a member of 0.3.0 or earlier.
-fn stop_by_property(shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {
-    let task = "stop the resources";
-    // An old failure is no reason to give up, so the list below decides.
-    let script = format!(
-        "ringbeat property set {STOP_PROPERTY}=true --force --reason '{STOP_REASON}' --wait={}ms || [ $? = {} ]",
-        wait.ms(),
-        Exit::NotAsWanted as u8
-    );
-    let set = shell.run(task, &script, wait.0 + STEP_TIMEOUT)?;
-    if !set.succeeded {
-        return Err(shell.error(task).quoting(&set.stderr));
-    }
-    let rows = ask::<ResourceList>(shell, "resources")?.resources;
-    let active = rows.into_iter().filter(|row| row.state != InstanceState::Stopped.name());
-    let lines: String = active
-        .filter_map(|row| Some(format!("{} is {} on {}: {}\n", row.resource, row.state, row.node?, row.why)))
-        .collect();
-    if lines.is_empty() {
-        return Ok(());
-    }
-    let help = "no daemon was stopped, and stop_all_resources is still set. Add --force to go on, or start the other resources again with \
-                `ringbeat cluster start --all`";
-    Err(SetupError::new(ErrorKind::NoQuorum, "some resources have not stopped", help).quoting(&lines))
 }

@@ -56,9 +56,7 @@ impl Member {
     ) -> Result<Self, SetupError> {
         let target = shell.target.clone();
         let pending: ReloadReport = ask(&mut shell, "reload --check").map_err(|mut error| {
-            error.help = format!(
-                "`ringbeat reload --check` must succeed on {target}; an older release lacks that command"
-            );
+            error.help = format!("`ringbeat reload --check` must succeed on {target}");
             error
         })?;
         if pending.file != CONFIG_PATH {

@@ -255,7 +255,7 @@ fn shared_cards(node: &NodeSurvey) -> Vec<Finding> {
 }
 
 fn hook(node: &NodeSurvey, link: &DetailedLinkReport) -> Option<Finding> {
-    let is_best: bool = link.datapath.lacks_xdp && link.hook() == DatapathHook::Tc;
+    let is_best: bool = link.datapath.lacks_xdp && link.datapath.hook == DatapathHook::Tc;
     if link.fallback.is_none() && !link.datapath.is_postponed || is_best {
         return None;
     }
@@ -263,13 +263,13 @@ fn hook(node: &NodeSurvey, link: &DetailedLinkReport) -> Option<Finding> {
         (format!("ringbeat cluster stop {}", node.name), format!("ringbeat cluster start {}", node.name));
     let advice: String = match &link.datapath.remedy {
         Some(command) => format!("run `{stop}`, then `{command}` on {}, then `{start}`", node.name),
-        None if link.hook() == DatapathHook::Socket => format!(
+        None if link.datapath.hook == DatapathHook::Socket => format!(
             "`ringbeat doctor` on {} lists the missing kernel features; a tunnel always uses sockets",
             node.name
         ),
         None => format!(
             "`{stop} && {start}` tries again, and moves its resources; datapath = \"{}\" accepts this",
-            link.hook()
+            link.datapath.hook
         ),
     };
     Some(Finding::new(

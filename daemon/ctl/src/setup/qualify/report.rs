@@ -57,7 +57,7 @@ impl LinkEnd {
             link: link.id,
             node: node.name.clone(),
             interface: link.interface.clone(),
-            hook: link.hook().name(),
+            hook: link.datapath.hook.name(),
             choice: link.choice(),
             nics: interfaces(link).flat_map(|name| node.host.nics_of(name)).cloned().collect(),
             round_trip_p50_us: trips().map(|trips| trips.p50).reduce(f64::max),
