@@ -15,7 +15,7 @@ pub struct FailoverReport {
     /// The version of the desired state that is carried out.
     pub version: Option<String>,
     /// What is true, as the text that `ringbeat simulate failover --status` reads; none while members have still to report.
-    /// It has the fields of 0.2.0; all that came after 0.1.0 are in [`StatusDetails`](crate::StatusDetails).
+    /// Its fields are those of 0.5.0; later ones are in [`StatusDetails`](crate::StatusDetails).
     pub status: Option<String>,
     /// What this node is doing, the oldest first.
     pub acts: Vec<ActReport>,

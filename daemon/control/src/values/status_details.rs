@@ -1,7 +1,6 @@
 //! Facts about nodes and resources that [`FailoverReport::status`](crate::FailoverReport::status) cannot carry.
 //!
-//! Released commands refuse a status with a field that they do not know, so that text keeps the fields of 0.2.0.
-//! The details repeat four of them, which the text of a 0.4.0 daemon lacks.
+//! The command of the previous release refuses a status with a field that it does not know.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +14,7 @@ pub struct DetailedFailoverReport {
     /// The part that every release has.
     #[serde(flatten)]
     pub report: FailoverReport,
-    /// Empty from a daemon before 0.4.0.
+    /// Further facts about the nodes and instances of the status.
     #[serde(default)]
     pub status_details: StatusDetails,
     /// The operations of the whole cluster that are under way.

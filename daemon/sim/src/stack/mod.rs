@@ -23,7 +23,6 @@ mod primaries;
 mod protection;
 mod readiness;
 mod rehearsals;
-mod released_status;
 mod reloads;
 mod restarts;
 mod saved_state;
