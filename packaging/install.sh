@@ -37,7 +37,9 @@ install_files() {
     [ -e /etc/default/ringbeat ] || install -D -m 0644 etc/default/ringbeat /etc/default/ringbeat
     systemd daemon-reload
     systemd try-restart 'ringbeatd-witness@*.service' ringbeat-routes.service
-    if serves_corosync_clients; then
+    if "$prefix/bin/ringbeat" status 2>/dev/null | grep -q '^version: 0\.[0-4]\.'; then
+        echo "ringbeatd is not restarted, because a rolling upgrade needs 0.5.0. See the changelog."
+    elif serves_corosync_clients; then
         echo "ringbeatd is not restarted, because that would stop Pacemaker. Restart it on one node at a time."
     elif systemctl --quiet is-active ringbeatd.service 2>/dev/null && ! "$prefix/bin/ringbeatd" --check; then
         echo "ringbeatd is not restarted, because the new daemon could not start. Fix that, then restart it."

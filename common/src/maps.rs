@@ -229,17 +229,6 @@ pub struct Link {
     pub deadline_ns: u64,
 }
 
-impl Link {
-    /// A bit of `ifindex`. The programs of releases before 0.4.0 then find no interface of theirs, and pass all frames.
-    pub const BYPASSES_OLD_PROGRAMS: u32 = 1 << 31;
-
-    /// The interface's index.
-    #[inline(always)]
-    pub const fn interface(&self) -> u32 {
-        self.ifindex & !Self::BYPASSES_OLD_PROGRAMS
-    }
-}
-
 /// `TICK`: the timer's own book. Written by the timer alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]

@@ -26,7 +26,7 @@ pub(crate) fn send(ctx: &TcContext) -> FrameResult {
     let Some(place) = ctx.locate() else { return sent };
     let Some(link) = maps::LINKS.get(u32::from(place.link)) else { return sent };
     let is_own = ctx.ifindex() == maps::LOOPBACK
-        || ctx.ifindex() == link.interface() && address(ctx, place, SOURCE).is_some_and(maps::is_own_address);
+        || ctx.ifindex() == link.ifindex && address(ctx, place, SOURCE).is_some_and(maps::is_own_address);
     if !is_own || link.port != u32::from(place.port) {
         return sent;
     }

@@ -84,7 +84,7 @@ pub(crate) fn address(ctx: &impl Ingress, place: Place, offsets: [usize; 2]) -> 
 fn link_of(place: Place, ifindex: u32) -> Result<Option<Link>, u32> {
     if let Some(link) = maps::LINKS.get(u32::from(place.link))
         && link.port == u32::from(place.port)
-        && (link.interface() == ifindex || ifindex == maps::LOOPBACK || link.interface() == upper(ifindex))
+        && (link.ifindex == ifindex || ifindex == maps::LOOPBACK || link.ifindex == upper(ifindex))
     {
         return Ok(Some(*link));
     }
@@ -92,7 +92,7 @@ fn link_of(place: Place, ifindex: u32) -> Result<Option<Link>, u32> {
     let mut at = 0;
     while at < LINKS_MAX as u32 {
         if let Some(link) = maps::LINKS.get(at)
-            && (link.interface() == ifindex || ifindex == maps::LOOPBACK)
+            && (link.ifindex == ifindex || ifindex == maps::LOOPBACK)
             && link.port == u32::from(place.port)
         {
             return Err(at);

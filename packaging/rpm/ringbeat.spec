@@ -61,6 +61,10 @@ fi
 # An upgrade restarts only the daemons that run. The restart is graceful: resources stay where they are.
 unit=
 kept="ringbeat: the old daemon keeps running"
+if ringbeat status 2>/dev/null | grep -q '^version: 0\.[0-4]\.'; then
+    echo "$kept, because a rolling upgrade needs 0.5.0; see the changelog" >&2
+    exit 0
+fi
 # A daemon with Corosync clients has no graceful restart: Pacemaker would stop and move its resources.
 if ringbeat-corosync status >/dev/null; then
     ! systemctl --quiet is-active corosync.service ||

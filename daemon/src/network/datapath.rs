@@ -77,8 +77,6 @@ impl LinkDatapath {
             self.update_port(interface, site.own.is_some(), shared, symptom);
         }
         let has_egress = egress.is_some_and(|ifindex| self.attach_egress(ifindex));
-        // Last, so that the old programs work until these have taken over.
-        self.kernel.table.bypass_old_programs(self.link, self.ports.values().any(|it| it.has_old_program));
         let state = match unsuited.first() {
             Some(it) => DatapathState::socket(Some(format!("{} is not an Ethernet interface", it.name))),
             None => self.ports.values().max_by_key(|it| it.mode).map(PortDatapath::state).unwrap_or_default(),

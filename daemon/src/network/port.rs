@@ -44,8 +44,6 @@ pub(super) struct PortDatapath {
     refusal: XdpRefusal,
     /// A repair has left the stub in the driver, where it passes all frames on to tc.
     has_idle_stub: bool,
-    /// The driver still has the program of an earlier release, which has to pass all frames on to tc.
-    pub(super) has_old_program: bool,
     retry_at: Instant,
     repaired_at: Option<Instant>,
 }
@@ -80,7 +78,6 @@ impl PortDatapath {
             fallback: None,
             refusal: XdpRefusal::default(),
             has_idle_stub: false,
-            has_old_program: false,
             retry_at: Instant::now(),
             repaired_at: None,
         };
@@ -104,10 +101,6 @@ impl PortDatapath {
             Some(DriverProgram::Stub) | None if is_repaired && was_running => {
                 (self.has_idle_stub, self.modes) = (program.is_some(), vec![Mode::Tc]);
                 Some(Mode::Tc)
-            }
-            Some(DriverProgram::Old) if must_stay => {
-                (self.has_old_program, self.modes) = (true, vec![Mode::Tc]);
-                None
             }
             Some(_) if must_stay => Some(Mode::Native),
             // Changing to native would reset the NIC; changing to tc does not.
@@ -166,16 +159,15 @@ impl PortDatapath {
     }
 
     pub(super) fn state(&self) -> DatapathState {
-        let is_in_driver: bool = self.mode == Mode::Native || self.has_old_program || self.has_idle_stub;
+        let is_in_driver: bool = self.mode == Mode::Native || self.has_idle_stub;
         let is_parked = self.is_stuck() || self.unsuited.is_none() && !self.driver.is_virtio();
         DatapathState {
             mode: self.mode,
             reason: match self.wanted {
-                _ if self.has_old_program => DatapathReason::OldProgram,
                 Datapath::Auto => self.unsuited.unwrap_or(DatapathReason::Dedicated),
                 _ => DatapathReason::Configured,
             },
-            is_postponed: self.has_old_program || self.mode == Mode::Native && self.prefers_tc(),
+            is_postponed: self.mode == Mode::Native && self.prefers_tc(),
             parked: Vec::from_iter((is_in_driver && is_parked).then_some(self.hooks.ifindex)),
             drops_jumbo_frames: is_in_driver && self.is_stuck(),
             refusal: self.refusal.clone(),

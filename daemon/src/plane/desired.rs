@@ -14,7 +14,7 @@ use ringbeat_core::node::floating::scope;
 use ringbeat_core::policy::desired::is_link_local;
 
 use super::gates::key_of;
-use super::pins::{Pins, address_of};
+use super::pins::address_of;
 
 type KernelMap = HashMap<MapData, AddressKey, u64>;
 
@@ -25,18 +25,16 @@ pub struct DesiredAddresses {
     there: BTreeMap<AddressKey, Desired>,
     /// Those of them that are in `more`.
     in_more: BTreeSet<AddressKey>,
-    pins: Option<Pins>,
 }
 
 impl DesiredAddresses {
     /// With what a former daemon has left.
-    pub(super) fn new(first: KernelMap, more: KernelMap, pins: Option<&Pins>) -> Result<Self, MapError> {
+    pub(super) fn new(first: KernelMap, more: KernelMap) -> Result<Self, MapError> {
         let there =
             first.iter().chain(more.iter()).map(|entry| entry.map(|(key, value)| (key, Desired(value))));
         let there = there.collect::<Result<_, _>>()?;
         let in_more: BTreeSet<_> = more.keys().collect::<Result<_, _>>()?;
-        pins.into_iter().filter(|_| in_more.is_empty()).for_each(Pins::remove_guard);
-        Ok(Self { first, more, there, in_more, pins: pins.cloned() })
+        Ok(Self { first, more, there, in_more })
     }
 
     /// Points an address at a gate. Its last octet has been named.
@@ -75,7 +73,6 @@ impl DesiredAddresses {
             None => self.there.len() - self.in_more.len() >= DESIRED_FIRST_MAX,
         };
         if is_in_more {
-            self.pins.iter().filter(|_| self.in_more.is_empty()).try_for_each(Pins::add_guard)?;
             self.more.insert(key, desired.0, 0)?;
             self.in_more.insert(key);
         } else {
@@ -90,7 +87,6 @@ impl DesiredAddresses {
         if self.in_more.contains(&key) {
             self.more.remove(&key)?;
             self.in_more.remove(&key);
-            self.pins.iter().filter(|_| self.in_more.is_empty()).for_each(Pins::remove_guard);
         } else if self.there.contains_key(&key) {
             self.first.remove(&key)?;
         }

@@ -142,11 +142,11 @@ impl KernelGates {
             lease: Arc::new(LeaseMemory::Mapped(mapped::<LeaseTable>(&mut loaded, "LEASE", 1)?)),
             logs: GateLogs {
                 present: mapped(&mut loaded, "GATE_LOGS", GATES_MAX)?,
-                passes: Some(mapped(&mut loaded, "GATE_PASSES", PASS_ROWS * GATES_MAX)?),
+                passes: mapped(&mut loaded, "GATE_PASSES", PASS_ROWS * GATES_MAX)?,
                 past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX)?,
             },
             addresses: HashMap::try_from(loaded.take("ADDRESSES")?).map_err(map_error("ADDRESSES"))?,
-            desired: DesiredAddresses::new(first, more, pins).map_err(map_error("DESIRED"))?,
+            desired: DesiredAddresses::new(first, more).map_err(map_error("DESIRED"))?,
             macs: HashMap::try_from(loaded.take("MACS")?)
                 .and_then(MacTable::new)
                 .map_err(map_error("MACS"))?,

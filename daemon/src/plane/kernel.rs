@@ -440,8 +440,6 @@ impl KernelPlane {
 
     /// Goes now, inside the hand-over that was announced: the last thing that a daemon does.
     pub fn go(&self) {
-        // Release 0.1.0 would take the bit for another interface. The next daemon of this release sets it again.
-        self.links.iter().for_each(|link| self.link_table.bypass_old_programs(link.id, false));
         let state = self.gates.latch.word(0, offset_of!(Latch, state));
         // Whatever else it says stays said.
         let _ = state.compare_exchange(latch::ALIVE, latch::GOING, Ordering::SeqCst, Ordering::SeqCst);

@@ -13,7 +13,6 @@ use crate::sys::mapped::Mapped;
 
 /// The interface is the lower half of an entry's first word, and the port the upper.
 const IFINDEX_BITS: u64 = u32::MAX as u64;
-const BYPASS_BIT: u64 = Link::BYPASSES_OLD_PROGRAMS as u64;
 
 /// `LINKS`, `OWN_ADDRESSES` and `LOWER`. The main loop writes ports and deadlines, and the network thread the interfaces.
 pub struct LinkTable {
@@ -50,12 +49,7 @@ impl LinkTable {
         let key: AddressKey = own.map(super::gates::key_of).unwrap_or_default();
         // Without the address, frames reach the socket, and the self-check reports that.
         let _ = self.addresses.lock().unwrap_or_else(PoisonError::into_inner).set(link.into(), key, 0);
-        self.update(usize::from(link), |word| word & (!IFINDEX_BITS | BYPASS_BIT) | u64::from(ifindex));
-    }
-
-    /// See [`Link::BYPASSES_OLD_PROGRAMS`].
-    pub fn bypass_old_programs(&self, link: u8, is_on: bool) {
-        self.update(usize::from(link), |word| if is_on { word | BYPASS_BIT } else { word & !BYPASS_BIT });
+        self.update(usize::from(link), |word| word & !IFINDEX_BITS | u64::from(ifindex));
     }
 
     /// Sets all lower interfaces, each with the link's interface above it.

@@ -18,8 +18,8 @@ use crate::sys::mapped::Mapped;
 pub struct GateLogs {
     /// `GATE_LOGS`.
     pub present: Mapped<GateLog>,
-    /// `GATE_PASSES`, which the pins of older releases lack.
-    pub passes: Option<Mapped<GatePasses>>,
+    /// `GATE_PASSES`.
+    pub passes: Mapped<GatePasses>,
     /// `GATE_PASTS`.
     pub past: Mapped<GatePast>,
 }
@@ -28,8 +28,7 @@ impl GateLogs {
     /// The log of a gate, summed over all CPUs.
     pub fn read(&self, gate: usize) -> GateLog {
         let mut log = self.present.copy(gate % GATES_MAX);
-        let Some(passes) = &self.passes else { return log };
-        for row in (0..PASS_ROWS).map(|row| passes.copy(row * GATES_MAX + gate % GATES_MAX)) {
+        for row in (0..PASS_ROWS).map(|row| self.passes.copy(row * GATES_MAX + gate % GATES_MAX)) {
             log.passed += row.passed;
             log.last_pass_ns = log.last_pass_ns.max(row.last_pass_ns);
         }

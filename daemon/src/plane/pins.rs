@@ -42,9 +42,7 @@ pub(super) const GATE_OPTIONS: &str = "gate_options";
 const DAEMON_EXITS_BYTES: usize = 65536;
 /// A note beside the pins: every floating IP on this node has Ringbeat's mark. Release 0.1 sets no mark, and removes the note.
 pub(super) const MARKED: &str = "marked";
-/// A folder beside that of the pins, with a second name of `DESIRED_MORE` as long as that map is in use. Release 0.1 would
-/// leave those addresses without a gate. It takes the folder for another ABI and refuses to start, and its `--clear-pins`
-/// finds the addresses there.
+/// A folder that release 0.5.0 makes beside that of the pins. It only kept still earlier releases from starting.
 const GUARD: &str = "abi2-more-than-256-addresses";
 /// Where bpffs is by custom.
 pub const BPFFS: &str = "/sys/fs/bpf";
@@ -185,13 +183,12 @@ impl Pins {
         if owner != geteuid().as_raw() {
             return Err(PinError::Owner { path: home, owner });
         }
+        let _ = fs::remove_dir_all(home.join(GUARD));
         take_over_older(&home, &folder)?;
         make(&folder).map_err(error(&folder))?;
         for entry in fs::read_dir(&home).map_err(error(&home))? {
             let path = entry.map_err(error(&home))?.path();
-            if !path.ends_with(GUARD) {
-                refuse_other_abi(&path, &folder)?;
-            }
+            refuse_other_abi(&path, &folder)?;
         }
         let pins = Self { folder, is_open: Arc::new(RwLock::new(true)) };
         pins.check_layout()?;
@@ -322,21 +319,6 @@ impl Pins {
         let _ = fs::remove_file(self.path(MARKED));
     }
 
-    /// Keeps release 0.1 from taking over these pins.
-    pub(super) fn add_guard(&self) -> io::Result<()> {
-        let folder = self.cluster_folder().join(GUARD);
-        DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-        match fs::hard_link(self.path("DESIRED_MORE"), folder.join("DESIRED")) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    /// Lets it again.
-    pub(super) fn remove_guard(&self) {
-        let _ = fs::remove_dir_all(self.cluster_folder().join(GUARD));
-    }
-
     /// The cgroups that a former daemon of a cluster had put the gate on and in which something runs: it has to stay
     /// there. Before them come the drop-ins of units, which systemd may restart at any time.
     pub fn gated_services(bpffs: &Path, cluster: &str) -> Vec<PathBuf> {
@@ -377,7 +359,6 @@ impl Pins {
     pub(super) fn remove_all_but(&self, keep: impl Fn(&str) -> bool) {
         *self.is_open.write().unwrap_or_else(PoisonError::into_inner) = false;
         remove_pins(self.names().iter().filter(|name| !keep(name)).map(|name| self.path(name)));
-        self.remove_guard();
         let _ = fs::remove_dir(&self.folder);
         if let Some(home) = self.folder.parent() {
             let _ = fs::remove_dir(home);

@@ -3,8 +3,7 @@
 //! Some drivers reset the link whenever they get another program. So the driver gets a stub that calls the program in a slot, and a
 //! new daemon changes only the slot. With an empty slot the stub passes everything.
 //!
-//! The pins are `xdp-LINK-IFINDEX-native` (the BPF link), `-stub` and `-slot`. An earlier release puts its own program on the link,
-//! and then removes the other two.
+//! The pins are `xdp-LINK-IFINDEX-native` (the BPF link), `-stub` and `-slot`.
 
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
@@ -20,8 +19,8 @@ use crate::sys::bpf::{self, Hook};
 pub enum DriverProgram {
     /// The stub.
     Stub,
-    /// A program of a release before 0.4.0.
-    Old,
+    /// Another program, which is replaced.
+    Other,
 }
 
 /// The native attachment on one interface.
@@ -37,7 +36,7 @@ impl XdpStub<'_> {
     pub fn found(&self) -> Option<DriverProgram> {
         let id: u32 = bpf::attached_program(self.open("native").ok()?.as_fd())?;
         let is_stub = ProgramInfo::from_pin(self.pins.path(&self.name("stub"))).is_ok_and(|it| it.id() == id);
-        Some(if is_stub && self.open("slot").is_ok() { DriverProgram::Stub } else { DriverProgram::Old })
+        Some(if is_stub && self.open("slot").is_ok() { DriverProgram::Stub } else { DriverProgram::Other })
     }
 
     /// Has the stub call `program`. The driver is involved only if it lacks the stub.

@@ -72,8 +72,7 @@ pub(super) fn check_installed(path: &Path) -> Result<(), String> {
         }
         std::thread::sleep(Duration::from_millis(2));
     };
-    // Release 0.2.0 has no such option.
-    if status.success() || status.code() == Some(Exit::Usage as i32) {
+    if status.success() {
         return Ok(());
     }
     let mut said = String::new();

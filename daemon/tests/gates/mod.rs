@@ -69,7 +69,7 @@ impl Gates {
             latch: mapped(&mut loaded, "LATCH", 1),
             logs: GateLogs {
                 present: mapped(&mut loaded, "GATE_LOGS", GATES_MAX),
-                passes: Some(mapped(&mut loaded, "GATE_PASSES", PASS_ROWS * GATES_MAX)),
+                passes: mapped(&mut loaded, "GATE_PASSES", PASS_ROWS * GATES_MAX),
                 past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX),
             },
             loaded,

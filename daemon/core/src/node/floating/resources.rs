@@ -17,7 +17,7 @@ use super::standby::StandbySet;
 use super::{THREAD_EXITED, scope};
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState, ToController};
 use crate::node::supervisor;
-use crate::policy::desired::{MigrationPhase, is_link_local};
+use crate::policy::desired::MigrationPhase;
 
 /// What becomes of an order that has not failed.
 enum Progress {
@@ -44,14 +44,7 @@ impl Resources {
         table: &mut Lifecycle,
         host: &mut impl Host,
     ) {
-        for (mut address, entry) in entries {
-            // An older release has left a link-local address without its scope.
-            if let Some(scoped) =
-                kept.iter().filter(|_| is_link_local(address)).find(|it| scope::plain(**it) == address)
-                && host.point(*scoped, entry).is_ok()
-            {
-                address = *scoped;
-            }
+        for (address, entry) in entries {
             let (net, is_held) = (IpNet::new(address, entry.prefix_len()), entry.gate() == SERVICE_GATE);
             let net = net.ok().filter(|_| is_held).unwrap_or_else(|| address.into());
             // The node configuration may have it by now.

@@ -65,15 +65,11 @@ impl Tenures {
         for node in lab.nodes() {
             let pinned =
                 (node.pinned_array("GATE_LOGS", GATES_MAX), node.pinned_array("GATE_PASTS", GATES_MAX));
-            let (Ok((map, present)), Ok((_, past))) = pinned else { continue };
-            let log =
-                Log { node: node.id()?, gates: GateLogs { present, passes: None, past }, forgotten_ns: 0 };
-            self.logs.borrow_mut().entry(map).or_insert(log);
-            // An upgrade adds this map beside a log that is known.
             let passes = node.pinned_array("GATE_PASSES", PASS_ROWS * GATES_MAX);
-            if let (Some(log), Ok((_, passes))) = (self.logs.borrow_mut().get_mut(&map), passes) {
-                log.gates.passes = Some(passes);
-            }
+            let ((Ok((map, present)), Ok((_, past))), Ok((_, passes))) = (pinned, passes) else { continue };
+            let log =
+                Log { node: node.id()?, gates: GateLogs { present, passes, past }, forgotten_ns: 0 };
+            self.logs.borrow_mut().entry(map).or_insert(log);
         }
         Ok(())
     }
