@@ -11,6 +11,7 @@ pub mod clock;
 pub mod compose;
 pub mod drops;
 pub mod event;
+pub mod fnv;
 pub mod frame;
 pub mod histogram;
 pub mod lease;

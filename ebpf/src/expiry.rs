@@ -252,6 +252,22 @@ extern "C" fn earliest_step(number: u64, look: *mut Look) -> i64 {
     0
 }
 
+/// A cell whose peer was heard, and has yet to answer a probe. Only such a cell expires.
+///
+/// # Safety
+/// `at` points to the cell.
+#[inline(always)]
+unsafe fn unanswered(at: *mut Watch) -> Option<Watch> {
+    // SAFETY: the caller's.
+    unsafe {
+        let from = atomic::load(addr_of!((*at).state));
+        if from & state::HEARD == 0 {
+            return None;
+        }
+        Some(read(at, from)).filter(|watch| watch.unanswered_ns != 0)
+    }
+}
+
 /// Looks at one cell's deadline.
 ///
 /// # Safety
@@ -261,14 +277,7 @@ unsafe fn earliest(look: *mut Look, index: usize) {
     // SAFETY: the caller's.
     unsafe {
         let at = (*look).cells.add(index);
-        let from = atomic::load(addr_of!((*at).state));
-        if from & state::HEARD == 0 {
-            return;
-        }
-        let watch = read(at, from);
-        if watch.unanswered_ns == 0 {
-            return;
-        }
+        let Some(watch) = unanswered(at) else { return };
         let expires_ns = watch.expires_ns((*look).than_ns);
         if expires_ns < (*look).found {
             (*look).found = expires_ns;
@@ -377,14 +386,7 @@ unsafe fn look(scan: *mut Scan, index: usize) {
     // SAFETY: the caller's.
     unsafe {
         let at = (*scan).cells.add(index);
-        let from = atomic::load(addr_of!((*at).state));
-        if from & state::HEARD == 0 {
-            return;
-        }
-        let watch = read(at, from);
-        if watch.unanswered_ns == 0 {
-            return;
-        }
+        let Some(watch) = unanswered(at) else { return };
         let expires_ns = watch.expires_ns((*scan).credit_ns);
         if expires_ns <= (*scan).now_ns {
             tell(at, index, &watch, (*scan).now_ns, (*scan).credit_ns);

@@ -73,11 +73,16 @@ mod tests {
 
     #[test]
     fn the_text_has_no_key_that_the_previous_release_refuses() {
-        for (table, (released, later)) in ["node", "instance"].into_iter().zip(RELEASED_KEYS.into_iter().zip(LATER_KEYS)) {
+        for (table, (released, later)) in
+            ["node", "instance"].into_iter().zip(RELEASED_KEYS.into_iter().zip(LATER_KEYS))
+        {
             // The error for an unknown key lists all that there are.
             let error = toml::from_str::<Status>(&format!("{table} = [{{ '?' = 0 }}]")).unwrap_err();
             for key in error.message().split('`').skip(3).step_by(2) {
-                assert!(released.split(' ').chain(later.split(' ')).any(|it| it == key), "`write` must leave out {key}");
+                assert!(
+                    released.split(' ').chain(later.split(' ')).any(|it| it == key),
+                    "`write` must leave out {key}"
+                );
             }
         }
         let status: Status = toml::from_str(

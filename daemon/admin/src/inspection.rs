@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::{FindingReport, InspectionReport};
-use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, Resource, ResourcePattern};
+use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, ResourcePattern};
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::Status;
 use serde::Serialize;
@@ -260,7 +260,11 @@ mod tests {
     #[test]
     fn a_new_key_needs_an_answer_from_every_node() {
         let (without, with) = (desired(STATE), desired(&format!("{STATE}defaults.default_monitor = false")));
-        assert!(request(&without, &with, false).expect("TOML").is_some_and(|text| text.contains("default_monitor")));
+        assert!(
+            request(&without, &with, false)
+                .expect("TOML")
+                .is_some_and(|text| text.contains("default_monitor"))
+        );
         let away = || InspectionReport { away: vec!["n3".to_owned()], ..InspectionReport::default() };
         assert!(remarks(away(), &without, &with)[0].is_error);
         assert!(!remarks(away(), &with, &with)[0].is_error);

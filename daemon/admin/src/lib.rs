@@ -26,6 +26,7 @@ pub mod redact;
 pub mod replacement;
 pub mod resource_index;
 pub mod settings;
+pub mod shell;
 pub mod silence;
 pub mod snapshot;
 pub mod span;

@@ -147,12 +147,6 @@ pub struct ProbedPort {
     pub heard_by: Option<String>,
 }
 
-/// An interface's name as one word of a shell command.
-pub fn shell_word(name: &str) -> String {
-    let is_plain: bool = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

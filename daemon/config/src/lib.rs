@@ -26,6 +26,7 @@ mod raw;
 mod reload;
 mod ring;
 mod service;
+pub mod text;
 mod timeout;
 mod timing;
 mod totem;
@@ -34,7 +35,6 @@ mod wiring;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -277,21 +277,16 @@ fn read_text(path: &Path, file_name: &str) -> Result<String, ConfigError> {
         std::io::ErrorKind::NotFound => ConfigError::FileMissing { path: path.to_owned() },
         _ => ConfigError::FileUnreadable { path: path.to_owned(), source },
     };
-    let mut bytes = Vec::new();
-    let file = File::open(path).map_err(unreadable)?;
-    // One more than allowed, so that too large is seen; what is behind is never read.
-    file.take(CONFIG_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    let bytes =
+        File::open(path).and_then(|file| text::read_bounded(file, CONFIG_BYTES_MAX)).map_err(unreadable)?;
     if bytes.len() > CONFIG_BYTES_MAX {
         return Err(ConfigError::FileTooLarge { file: file_name.to_owned() });
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let start = error.utf8_error().valid_up_to();
-        // Up to `start` the lossy text is the file's; there stands the mark of replacement.
-        let lossy = String::from_utf8_lossy(error.as_bytes()).into_owned();
-        let span = start..start + char::REPLACEMENT_CHARACTER.len_utf8();
-        let source = Arc::new(NamedSource::new(file_name, lossy));
-        ConfigError::NotUtf8 { at: Place::new(&source, span, "invalid UTF-8") }
-    })
+    let text::DecodedText { text, invalid_at } = text::DecodedText::new(&bytes);
+    let Some(start) = invalid_at else { return Ok(text) };
+    let span = start..start + char::REPLACEMENT_CHARACTER.len_utf8();
+    let source = Arc::new(NamedSource::new(file_name, text));
+    Err(ConfigError::NotUtf8 { at: Place::new(&source, span, "invalid UTF-8") })
 }
 
 impl Cluster {

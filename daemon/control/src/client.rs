@@ -91,8 +91,7 @@ impl Client {
 
     /// A snapshot now and after each change. The last item is always an error.
     pub fn follow_snapshots(mut self) -> impl Iterator<Item = Result<ClusterSnapshot, ClientError>> {
-        let first =
-            self.ask(Request::Snapshot { follow: true });
+        let first = self.ask(Request::Snapshot { follow: true });
         let (mut first, mut has_failed) = (Some(first), false);
         std::iter::from_fn(move || {
             if has_failed {

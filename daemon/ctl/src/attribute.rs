@@ -106,12 +106,7 @@ fn change(cluster: Cluster<'_>, attributes: &[Attribute], of: &OfNode) -> Result
 }
 
 /// Sets them in the desired state.
-fn set(
-    cluster: Cluster<'_>,
-    node: &str,
-    attributes: &[Attribute],
-    manner: &Manner,
-) -> Result<Exit, Failure> {
+fn set(cluster: Cluster<'_>, node: &str, attributes: &[Attribute], manner: &Manner) -> Result<Exit, Failure> {
     let node = known(&cluster, node)?;
     let names: Vec<&str> = attributes.iter().map(|attribute| attribute.name.as_str()).collect();
     let words = format!("attribute set {} --node {node}", names.join(" "));

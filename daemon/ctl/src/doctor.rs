@@ -86,8 +86,9 @@ fn ask_cluster(
     let mut client = Client::connect(socket)?;
     // Every node watches its links for a moment, so all do that at once.
     let (own, others) = std::thread::scope(|scope| {
-        let others = scope
-            .spawn(|| Client::connect(socket)?.admin::<ringbeat_control::InspectionReport>(&AdminAction::CheckNodes {}));
+        let others = scope.spawn(|| {
+            Client::connect(socket)?.admin::<ringbeat_control::InspectionReport>(&AdminAction::CheckNodes {})
+        });
         (NodeCheck::take(&mut client), others.join().ok().and_then(Result::ok))
     });
     let own = own?;
@@ -95,17 +96,17 @@ fn ask_cluster(
     let mut findings = vec![Finding::good("daemon", format!("{}, version {}", status.state, status.version))];
     findings.extend(doctor::kernel_findings(&status.kernel));
     let mut snapshot = client.snapshot()?;
-            if witness::is_witness(&snapshot) {
-                witness::adopt_problems(&mut snapshot, &others.clone().unwrap_or_default());
-            }
-            findings.extend(doctor::cluster_findings(&snapshot, config));
-            findings.extend(doctor::client_network_finding(&snapshot));
-            let readiness = doctor::readiness_findings(&snapshot, &SnapshotDetails::fetch(&mut client)?);
-            if let Some(desired) = desired
-                .filter(|it| it.cluster.stonith_enabled && it.migration.is_none() && snapshot.failover.known)
-            {
-                findings.extend(doctor::device_findings(desired, &snapshot.failover.fence_devices));
-            }
+    if witness::is_witness(&snapshot) {
+        witness::adopt_problems(&mut snapshot, &others.clone().unwrap_or_default());
+    }
+    findings.extend(doctor::cluster_findings(&snapshot, config));
+    findings.extend(doctor::client_network_finding(&snapshot));
+    let readiness = doctor::readiness_findings(&snapshot, &SnapshotDetails::fetch(&mut client)?);
+    if let Some(desired) =
+        desired.filter(|it| it.cluster.stonith_enabled && it.migration.is_none() && snapshot.failover.known)
+    {
+        findings.extend(doctor::device_findings(desired, &snapshot.failover.fence_devices));
+    }
     findings.extend(doctor::node_findings(&own, others));
     findings.extend(readiness);
     Ok(findings)

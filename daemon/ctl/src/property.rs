@@ -65,7 +65,8 @@ pub(crate) fn run(
     let words = format!("{} {}", section.command(), pairs.collect::<Vec<_>>().join(" "));
     let change = Change { cluster, manner, words, about: Vec::new() };
     let applied = change.commit(|draft, _| properties::set(draft, section, &settings))?;
-    let names_stop = settings.iter().any(|it| it.name.to_lowercase().replace('-', "_") == "stop_all_resources");
+    let names_stop =
+        settings.iter().any(|it| it.name.to_lowercase().replace('-', "_") == "stop_all_resources");
     if names_stop && !manner.check && !cluster.desired()?.cluster.stop_all_resources {
         // That also ends a `cluster stop`.
         operation::start_cluster(cluster, &change.reason())?;

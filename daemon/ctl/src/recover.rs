@@ -65,7 +65,8 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &RecoverOptions) -> Result<Exi
     if !options.yes {
         confirm(cluster, &name, &members, &declared_off)?;
     }
-    let begun = daemon.request(&operation::begin(Operation::Recover { off: declared_off.clone() }, &options.reason))?;
+    let begun = daemon
+        .request(&operation::begin(Operation::Recover { off: declared_off.clone() }, &options.reason))?;
     let ended = daemon.follow(accepted(begun)?, TIMEOUT, |it| cluster.output.progress(it))?;
     let serving = ended.state == OperationState::Done;
     cluster.output.progress("");

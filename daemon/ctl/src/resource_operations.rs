@@ -17,8 +17,8 @@ use crate::desired::aim::Aim;
 use crate::desired::change::{Applied, Change, Manner, Outcome, outcome_text};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::operation::{self, OperationChannel, accepted};
 use crate::node;
+use crate::operation::{self, OperationChannel, accepted};
 
 /// How long the commands wait unless told otherwise.
 const TIMEOUT: Span = Span(Duration::from_secs(300));

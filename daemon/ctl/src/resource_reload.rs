@@ -71,8 +71,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &ReloadOptions) -> Result<Exit
 
 fn result_of(row: &Row, report: &InspectionReport) -> ReloadResult {
     let node = row.node.clone().unwrap_or_default();
-    let is_about_it =
-        |it: &&FindingReport| it.node == node && [&row.resource, &row.own()].contains(&&it.of);
+    let is_about_it = |it: &&FindingReport| it.node == node && [&row.resource, &row.own()].contains(&&it.of);
     let failed = |reason: &str| ("not reloaded", Some(reason.to_owned()));
     let (outcome, reason) = match report.findings.iter().find(is_about_it) {
         Some(finding) if finding.is_error => failed(&finding.what),

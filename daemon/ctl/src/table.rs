@@ -3,6 +3,8 @@
 //! Whatever stands in a cell, a record stays on its line and no control character reaches the terminal. What goes to a
 //! file or a pipe is always whole; a terminal that is too narrow gets fewer columns, and is told so.
 
+use unicode_width::UnicodeWidthStr as _;
+
 /// How much room the last column of a table, which is words, has at least.
 const LAST_COLUMN_MIN: usize = 16;
 
@@ -218,7 +220,7 @@ impl Table {
 pub(crate) fn fold(words: &[(String, String)], columns: usize) -> String {
     let (mut text, mut used) = (String::new(), 0);
     for (word, painted) in words {
-        let width = word.chars().count();
+        let width = word.width();
         if used == 0 {
             used = width;
         } else if used + 1 + width <= columns {
@@ -236,7 +238,7 @@ pub(crate) fn fold(words: &[(String, String)], columns: usize) -> String {
 
 impl Cell {
     fn width(&self) -> usize {
-        self.text.chars().count()
+        self.text.width()
     }
 }
 

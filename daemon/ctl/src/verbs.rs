@@ -10,7 +10,7 @@ use ringbeat_admin::edits::properties::Section;
 use ringbeat_admin::snapshot::{SnapshotDetails, metrics};
 use ringbeat_config::{AuthKey, CONFIG_BYTES_MAX, Config, KEY_BYTES_MADE};
 use ringbeat_control::DiscoveryStep;
-use ringbeat_control::{Client, ClientError, HandoverReport, SOCKET_PATH, code};
+use ringbeat_control::{Client, SOCKET_PATH};
 use serde_json::json;
 
 use crate::arguments::{Arguments, ConfigVerb, QuorumVerb, Verb};

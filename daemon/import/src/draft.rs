@@ -165,7 +165,9 @@ impl Draft {
         let Findings { mut notes, mut unneeded, mut open, .. } = self.findings;
         notes.sort_by(|a, b| a.at.cmp(&b.at));
         unneeded.sort_by(|a, b| a.at.cmp(&b.at));
-        open.extend(excess_length(&cluster_text(&self.desired, &title, &notes, &open), at));
+        let unchecked = cluster_text(&self.desired, &title, &notes, &open);
+        open.extend(excess_length(&unchecked, at));
+        open.extend(crate::text::replaced_values(&(body.text() + &unchecked), at));
         let mut node = TomlWriter::default();
         node.comment(&format!("{title} Install it on every node as /etc/ringbeat/ringbeat.toml."));
         open.iter().for_each(|error| node.comment(&format!("FILL IN {error}; {}", error.help)));

@@ -1,5 +1,7 @@
 //! Writes commented TOML, and remembers the source of each line, so that a validation error can name the user's line.
 
+use ::toml_writer::ToTomlValue as _;
+
 use crate::error::Location;
 
 const COMMENT_COLUMNS: usize = 116;
@@ -75,13 +77,5 @@ impl TomlWriter {
 
 /// A TOML string on one line.
 pub(crate) fn quoted(text: &str) -> String {
-    let mut out = "\"".to_owned();
-    for char in text.chars() {
-        match char {
-            '"' | '\\' => out.extend(['\\', char]),
-            _ if char.is_control() => out.push_str(&format!("\\u{:04x}", u32::from(char))),
-            _ => out.push(char),
-        }
-    }
-    out + "\""
+    ::toml_writer::TomlStringBuilder::new(text).as_basic().to_toml_value()
 }

@@ -103,8 +103,14 @@ fn a_parameter_in_another_encoding_is_not_passed_on_silently() {
     let (head, tail) = SAMPLE.split_once("bond0").expect("a parameter");
     let file = InputFile::new(&[head.as_bytes(), b"b\xf6nd", tail.as_bytes()].concat(), "cib.xml", None)
         .expect("recognised");
-    let open = parse(&file.text).expect("a CIB").open;
-    assert!(open.len() == 2 && open[0].message.contains("nic of ip is not UTF-8"), "{open:?}");
+    let open = parse(&file.text).expect("a CIB").imported().open;
+    assert!(open.len() == 2 && open[1].message.contains("is not UTF-8"), "{open:?}");
+}
+
+#[test]
+fn the_declared_encoding_is_followed() {
+    let bytes = b"<?xml version='1.0' encoding='ISO-8859-1'?><cib description='b\xf6nd'/>";
+    assert!(InputFile::new(bytes, "cib.xml", None).unwrap().text.contains("bönd"));
 }
 
 #[test]

@@ -79,7 +79,7 @@ const BY_NAME: [PluginCase; 9] = [
     (
         "external/ipmi",
         "hostname=n1|ipaddr=bmc|userid=u|passwd=/it's|passwd_method=file|priv=OPERATOR|ipmitool=/t",
-        r"fence_ipmilan ip=bmc ipmitool_path=/t password_script=head -n 1 '/it'\''s' privlvl=operator username=u n1:n1",
+        r#"fence_ipmilan ip=bmc ipmitool_path=/t password_script=head -n 1 "/it's" privlvl=operator username=u n1:n1"#,
         &[],
     ),
     (

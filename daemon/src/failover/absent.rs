@@ -32,7 +32,8 @@ impl AbsentFile {
             return (stored(StoredReport::default()), None);
         }
         if let Ok(ids) = text.split_whitespace().map(str::parse).collect::<Result<Vec<usize>, _>>() {
-            let slots = ids.iter().filter(|id| (1..=NODES_MAX).contains(id)).fold(0, |set, id| set | 1 << (id - 1));
+            let slots =
+                ids.iter().filter(|id| (1..=NODES_MAX).contains(id)).fold(0, |set, id| set | 1 << (id - 1));
             let view = store.last_view.filter(|_| store.condition.role.is_sole);
             let report = view.map(|view| StoredReport::of_fenced(view, slots)).unwrap_or_default();
             return (stored(report.clone()), Some(self.write(report)));

@@ -115,16 +115,18 @@ impl RestartFiles {
         until_ns: u64,
     ) {
         self.save_checks(checks, until_ns);
-        let graceful = failover.and_then(|it| serde_json::to_value(it).ok()).map(|failover| GracefulRestart {
-            incarnation: self.incarnation,
-            until_ns,
-            store,
-            failover,
-            controller: serde_json::to_value(controller).ok(),
-            may_presume,
-            is_holder,
-            committed: committed.map(|Place { view, index }| [view.epoch, view.members, view.rest, index]),
-        });
+        let graceful =
+            failover.and_then(|it| serde_json::to_value(it).ok()).map(|failover| GracefulRestart {
+                incarnation: self.incarnation,
+                until_ns,
+                store,
+                failover,
+                controller: serde_json::to_value(controller).ok(),
+                may_presume,
+                is_holder,
+                committed: committed
+                    .map(|Place { view, index }| [view.epoch, view.members, view.rest, index]),
+            });
         self.write(&Content { running, graceful });
     }
 

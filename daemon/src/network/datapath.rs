@@ -69,8 +69,8 @@ impl LinkDatapath {
         self.release_others(&suited, egress);
         let shared: Vec<Option<DatapathReason>> =
             suited.iter().map(|port| self.sharing(site, port)).collect();
-        let has_xdp = self.kernel.wanted == Datapath::Auto
-            && self.ports.values().any(|it| it.mode < Mode::Tc || it.has_old_program);
+        let has_xdp =
+            self.kernel.wanted == Datapath::Auto && self.ports.values().any(|it| it.mode < Mode::Tc);
         self.mark.update(shared.iter().any(Option::is_some), has_xdp || site.is_tuned);
         let is_shared: bool = self.mark.is_set() || shared.iter().any(Option::is_some);
         for (interface, shared) in suited.iter().zip(shared) {

@@ -278,7 +278,7 @@ impl PortDatapath {
         if mode != Mode::Tc {
             self.hooks.detach_tc();
         }
-        if matches!(mode, Mode::Tc | Mode::Socket) && !self.has_old_program && !self.has_idle_stub {
+        if matches!(mode, Mode::Tc | Mode::Socket) && !self.has_idle_stub {
             self.hooks.detach_xdp();
         }
     }

@@ -315,7 +315,9 @@ impl KernelPlane {
         if adopted.is_some_and(|(_, until_ns)| boot_ns() >= until_ns) {
             return Err(self.too_late());
         }
-        self.node.word(0, offset_of!(Node, flags)).store(u64::from(ringbeat_common::frame::flags::ANSWERS_TESTS), Ordering::SeqCst);
+        self.node
+            .word(0, offset_of!(Node, flags))
+            .store(u64::from(ringbeat_common::frame::flags::ANSWERS_TESTS), Ordering::SeqCst);
         self.node.word(0, offset_of!(Node, incarnation)).store(incarnation, Ordering::SeqCst);
         Ok(())
     }

@@ -311,9 +311,7 @@ impl Worker {
                 Output::Flush => self.links.flush(),
                 Output::Group(output) => self.tell_groups(output),
                 // A witness has too little memory to pack a change.
-                Output::Store(record) => {
-                    self.state.store.write(record, !self.is_witness)
-                }
+                Output::Store(record) => self.state.store.write(record, !self.is_witness),
                 Output::Pending(entry) => self.failover.tell(FailoverMessage::Pending(entry)),
                 Output::Committed(entry) => self.failover.tell(FailoverMessage::Committed(entry)),
                 Output::Answer { number, outcome } => self.state.answer(&self.machine, number, outcome),

@@ -1,6 +1,5 @@
 //! Gives committed configurations to the controller, and turns its notes into changes of them.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use ringbeat_admin::stored;
@@ -11,7 +10,6 @@ use ringbeat_core::policy::desired::{Desired, Notes};
 use ringbeat_core::state::{Change, Entry, History, OWN_AUTHOR};
 
 use super::{FailoverNode, NodeOutput};
-use crate::legacy;
 
 /// A state; or what can be read of it, and why it cannot be carried out.
 pub type Reading = (Arc<Desired>, Option<String>);

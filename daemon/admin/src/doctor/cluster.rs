@@ -1,9 +1,7 @@
 //! The checks of a snapshot: quorum, nodes, resources and fencing.
 
 use ringbeat_config::Config;
-use ringbeat_control::{
-    ClusterSnapshot, ErrorReply, HealthLevel, MemberState, NodeSnapshot, Problem, Status,
-};
+use ringbeat_control::{ClusterSnapshot, HealthLevel, MemberState, NodeSnapshot, Problem};
 
 use super::reachability::{isolation, ports, ring_ports, slow_link};
 use super::{Finding, Health};

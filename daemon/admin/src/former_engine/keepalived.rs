@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ringbeat_core::policy::desired::{Desired, Kind, Resource, Route, RoutingRule, Value};
 use ringbeat_core::policy::scene::is_cloned;
 
-use super::quoted;
+use crate::shell::quoted;
 
 /// The protocols of keepalived's routes and rules: from 2.1.4 on, and before.
 const ITS_PROTOCOLS: [u8; 2] = [18, 112];

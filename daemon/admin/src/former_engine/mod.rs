@@ -15,6 +15,7 @@ use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_core::policy::desired::Desired;
 
 pub use self::query::{TakeoverAnswer, TakeoverQuery};
+use crate::shell::quoted;
 
 /// Lists the units that are enabled and active. From then on, Ringbeat starts at boot where the former engine did.
 const DISABLE: &str = r#"list() { for unit in $units; do if systemctl $1 --quiet $unit; then echo $unit; fi; done; }
@@ -44,11 +45,6 @@ pub fn enable(kind: EngineKind) -> String {
         EngineKind::Keepalived => ENABLE.to_owned(),
         EngineKind::Pacemaker => format!("{ENABLE}\n{}", pacemaker::DISABLE_SBD),
     }
-}
-
-/// A text as one shell word.
-pub fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Records a stage, and the `PATH` with which the daemon is to find the engine's tools.

@@ -14,7 +14,7 @@ use crate::resource_index::ResourceIndex;
 /// Tells configurations apart, whatever their comments and notes (FNV-1a).
 pub fn configuration_digest(desired: &Desired) -> u32 {
     let bytes = serde_json::to_vec(desired).unwrap_or_default();
-    bytes.iter().fold(0x811c_9dc5, |sum, byte| (sum ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
+    ringbeat_common::fnv::digest_32(&bytes)
 }
 
 /// The last result of one step of a drill.

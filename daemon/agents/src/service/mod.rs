@@ -226,9 +226,7 @@ impl Service {
         ];
         let text = parts.map(|part| part.join("\0")).join("\0\0");
         // FNV-1a: the same in every build, which the standard library's hashes do not promise.
-        let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
+        let hash = ringbeat_common::fnv::extend_64(ringbeat_common::fnv::EMPTY_64, text.as_bytes());
         format!("{hash:016x}")
     }
 }

@@ -41,7 +41,11 @@ impl From<LinkReport> for DetailedLinkReport {
             Mode::Generic => DatapathHook::Generic,
             Mode::Socket => DatapathHook::Socket,
         };
-        Self { report, datapath: DatapathReport { hook, ..DatapathReport::default() }, has_interim_timing: false }
+        Self {
+            report,
+            datapath: DatapathReport { hook, ..DatapathReport::default() },
+            has_interim_timing: false,
+        }
     }
 }
 

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::interface::Timeout;
+use ringbeat_common::fnv;
+
 use super::message::{Definition, Key, Record, Staleness, Version};
 use super::news::News;
 use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
@@ -355,16 +357,14 @@ struct Digest(u64);
 
 impl Default for Digest {
     fn default() -> Self {
-        Self(0xcbf2_9ce4_8422_2325)
+        Self(fnv::EMPTY_64)
     }
 }
 
 impl Digest {
     /// A piece, with its length, so that two pieces are not one.
     fn add(&mut self, piece: &[u8]) {
-        for byte in (piece.len() as u64).to_le_bytes().iter().chain(piece) {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        self.0 = fnv::extend_64(fnv::extend_64(self.0, &(piece.len() as u64).to_le_bytes()), piece);
     }
 }
 

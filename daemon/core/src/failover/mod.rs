@@ -270,11 +270,7 @@ impl Failover {
 
     /// How long this node may feed its watchdog after its lease has run out, in ms.
     pub fn watchdog_extension_ms(&self) -> u64 {
-        let known = self
-            .context
-            .catalogue
-            .as_ref()
-            .filter(|_| self.context.partial.is_none());
+        let known = self.context.catalogue.as_ref().filter(|_| self.context.partial.is_none());
         known.map_or(0, |known| watchdog::extension_ms(&known.desired.cluster))
     }
 

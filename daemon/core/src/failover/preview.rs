@@ -16,9 +16,8 @@ impl Status {
         (before, after): (&Desired, &Desired),
         reloadable: &BTreeMap<String, BTreeMap<String, Vec<String>>>,
     ) {
-        let [before, after] = [before, after].map(|desired| {
-            Catalogue::new(Version::default(), Arc::new(desired.clone()), self.pair)
-        });
+        let [before, after] = [before, after]
+            .map(|desired| Catalogue::new(Version::default(), Arc::new(desired.clone()), self.pair));
         // A lost node cannot be probed for what is new or managed again, and may be fenced for that.
         for node in self.nodes.iter_mut().filter(|it| it.state == NodeState::Unclean) {
             let is_resumed = |name: &str| {

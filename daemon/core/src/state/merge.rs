@@ -114,8 +114,7 @@ pub(super) fn merge(
         let is_later = |other: &Tell| {
             other.electorate != tell.electorate && recovered_s(other.lineage) > recovered_s(tell.lineage)
         };
-        tell.recovery_s.is_none()
-            && tells.iter().any(|(_, other)| is_later(other))
+        tell.recovery_s.is_none() && tells.iter().any(|(_, other)| is_later(other))
     };
     let votes = |tell: &Tell| {
         let is_new = mutation == Mutation::NewStoreVotes && tell.place == Place::NONE;
@@ -156,7 +155,7 @@ pub(super) fn merge(
     let soles = tells.iter().filter(|(_, tell)| tell.is_sole && is_in_force(tell));
     let sole = soles.max_by_key(|(slot, tell)| (tell.recovery_s, tell.place, *slot));
     Ok(Merge {
-        may_stay_sole: if knows_recoveries { sole.map_or(0, |(slot, _)| 1 << slot) } else { u64::MAX },
+        may_stay_sole: sole.map_or(0, |(slot, _)| 1 << slot),
         giver: *giver,
         lacking: tells.iter().filter(|(_, tell)| !has_it(tell)).map(|(_, tell)| tell.version).collect(),
         place: top.place,

@@ -464,10 +464,7 @@ impl Replica {
     }
 
     fn submit(&mut self, message: &Message, safe: bool) {
-        self.outputs.push_back(Output::Submit {
-            bytes: message.to_bytes(&self.stay.view),
-            safe,
-        });
+        self.outputs.push_back(Output::Submit { bytes: message.to_bytes(&self.stay.view), safe });
     }
 
     fn deliver(&mut self, from: u8, bytes: Bytes) {

@@ -165,8 +165,7 @@ impl Replica {
 
     /// All have told.
     fn merge(&mut self) {
-        let merged =
-            merge(&self.stay.tells, &self.stay.view, &self.voters, self.mutation);
+        let merged = merge(&self.stay.tells, &self.stay.view, &self.voters, self.mutation);
         let merge = match merged {
             Ok(merge) => merge,
             Err(short) => return self.stay.standing = Standing::Short(short),

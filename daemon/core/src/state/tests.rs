@@ -391,7 +391,7 @@ fn no_message_makes_it_panic() {
                 Message::Acknowledge(Acknowledged { index: u64::MAX, has_vote: true, is_sole: false }),
             ];
             for message in messages {
-                let bytes = message.to_bytes(&view, false);
+                let bytes = message.to_bytes(&view);
                 nodes.replicas[0].handle(Input::Deliver { from, bytes });
             }
         }

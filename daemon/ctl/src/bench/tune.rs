@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ringbeat_admin::span::Span;
 use ringbeat_config::{Profile, Timing};
-use ringbeat_control::{ClientError, TestTarget, TestTargetReport, code};
+use ringbeat_control::{TestTarget, TestTargetReport};
 use serde::Serialize;
 
 use super::session::{self, Selection, Skipped, TestPlan};

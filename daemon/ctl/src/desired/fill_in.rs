@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 
 fn mark(line: &str) -> Option<&str> {
-    Some(line.trim_start_matches(['\u{feff}', ' ', '\t']).strip_prefix('#')?.trim())
+    Some(line.trim_start_matches([' ', '\t']).strip_prefix('#')?.trim())
         .filter(|it| it.starts_with("FILL IN"))
 }
 

@@ -14,7 +14,7 @@ pub(crate) mod removal;
 mod survivor;
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
@@ -23,6 +23,7 @@ use ringbeat_admin::holds::{is_equivalent, keep_holds};
 use ringbeat_admin::redact::hidden_keys;
 use ringbeat_admin::replacement::keep_state;
 use ringbeat_admin::{stored, validate};
+use ringbeat_config::text::{DecodedText, read_bounded};
 use ringbeat_config::{Config, FileKind};
 use ringbeat_control::text::printable;
 use ringbeat_control::{Client, StateReport};
@@ -193,20 +194,19 @@ fn source_name(path: &Path) -> String {
 /// Reads a configuration file; `-` is the standard input.
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     let unreadable = |reason: String| invalid(&source_name(path))(InvalidConfig::new(reason));
-    let (mut bytes, limit) = (Vec::new(), STATE_VALUE_MAX as u64 + 1);
     let read = if is_stdin(path) {
-        io::stdin().take(limit).read_to_end(&mut bytes)
+        read_bounded(io::stdin(), STATE_VALUE_MAX)
     } else {
-        File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
+        File::open(path).and_then(|file| read_bounded(file, STATE_VALUE_MAX))
     };
-    if read.map_err(|error| unreadable(error.to_string()))? > STATE_VALUE_MAX {
+    let bytes = read.map_err(|error| unreadable(error.to_string()))?;
+    if bytes.len() > STATE_VALUE_MAX {
         return Err(unreadable(format!("it exceeds the limit of {STATE_VALUE_MAX} bytes")));
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = before.split(|byte| *byte == b'\n').count();
-        unreadable(format!("line {line}: not UTF-8 text; save the file as UTF-8"))
-    })
+    let DecodedText { text, invalid_at } = DecodedText::new(&bytes);
+    let Some(offset) = invalid_at else { return Ok(text) };
+    let line = text[..offset].split('\n').count();
+    Err(unreadable(format!("line {line}: not UTF-8 text; save the file as UTF-8")))
 }
 
 /// Names the file, or other source, of an invalid configuration.

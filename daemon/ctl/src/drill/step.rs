@@ -99,9 +99,7 @@ impl DrillStep {
             Operation::Drill { resource: self.resource.clone(), node: self.node.clone() },
             "cluster drill",
         );
-        let mut report = operation::accepted(
-            cluster.request(&request)?,
-        )?;
+        let mut report = operation::accepted(cluster.request(&request)?)?;
         let has_claim = desired
             .resources
             .iter()
@@ -197,10 +195,9 @@ impl DrillStep {
         mut report: OperationReport,
         why: &str,
     ) -> Result<(), Failure> {
-        let answer: Option<OperationReport> =
-            cluster.request(&operation::begin(Operation::AbortDrill, why))?;
-        if let Some(refused) = answer.filter(|answer| answer.state == OperationState::Refused) {
-            return Err(refusal(format!("{why}, but the drill goes on: {}", refused.text), ""));
+        let answer = cluster.request(&operation::begin(Operation::AbortDrill, why))?;
+        if answer.state == OperationState::Refused {
+            return Err(refusal(format!("{why}, but the drill goes on: {}", answer.text), ""));
         }
         let began: Instant = Instant::now();
         while report.state == OperationState::Waiting && began.elapsed() < RETURN_TIMEOUT {

@@ -3,12 +3,10 @@
 pub(crate) mod events;
 pub(crate) mod why;
 
-use std::path::PathBuf;
-
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use ringbeat_admin::{event_filter, event_log};
-use ringbeat_control::{ClientError, EventLogReport, EventRecord, Request};
+use ringbeat_control::{EventLogReport, EventRecord, Request};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;

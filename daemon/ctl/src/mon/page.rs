@@ -5,6 +5,7 @@ use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_admin::states::{FencingOutcome, is_pending};
 use ringbeat_control::text::printable;
 use ringbeat_control::{ClusterSnapshot, EdgeState, FencingReport, HealthLevel, LinkState, ResourceSnapshot};
+use unicode_width::UnicodeWidthStr as _;
 
 use super::words::{self, Toned, local_time};
 use crate::failure::Failure;
@@ -26,7 +27,7 @@ fn plain(text: impl Into<String>) -> Toned {
 }
 
 fn width<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
-    texts.map(|text| text.chars().count()).max().unwrap_or_default()
+    texts.map(|text| text.width()).max().unwrap_or_default()
 }
 
 impl Page {

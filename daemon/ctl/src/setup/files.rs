@@ -11,7 +11,7 @@ const START_LINE: &[u8] = b"START=yes\n";
 
 /// A path as a shell word. Tests set the variable on their stand-in nodes; on real nodes it is unset.
 pub(super) fn shell_path(path: &str) -> String {
-    format!("\"$RINGBEAT_SETUP_ROOT\"'{}'", path.replace('\'', r"'\''"))
+    format!("\"$RINGBEAT_SETUP_ROOT\"{}", ringbeat_admin::shell::quoted(path))
 }
 
 /// The contents of a file, or `None` if it does not exist.

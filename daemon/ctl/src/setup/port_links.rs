@@ -44,10 +44,7 @@ pub(super) fn plan(
         .chain(taken.iter().copied())
         .collect();
     // Clusters that share a switch need different networks. FNV-1a is the same in every release.
-    let start: u32 = cluster
-        .bytes()
-        .fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
-        % NETWORKS;
+    let start: u32 = ringbeat_common::fnv::digest_32(cluster.as_bytes()) % NETWORKS;
     let bases = (0..NETWORKS).map(|step| FIRST_NETWORK.to_bits() + (start + step) % NETWORKS * 256);
     let address =
         |base: u32, host: u8| IpNet::new_assert(Ipv4Addr::from_bits(base + u32::from(host)).into(), 24);

@@ -120,8 +120,8 @@ impl OperationChannel for NodeShell {
     type Error = SetupError;
 
     fn send(&mut self, action: &AdminAction) -> Result<OperationReport, SetupError> {
-        let quoted = serde_json::json!(action).to_string().replace('\'', r"'\''");
-        let script = format!("ringbeat -o json cluster relay '{quoted}'");
+        let quoted = ringbeat_admin::shell::quoted(&serde_json::json!(action).to_string());
+        let script = format!("ringbeat -o json cluster relay {quoted}");
         let output = self.run("ask ringbeatd", &script, STEP_TIMEOUT)?;
         let report = serde_json::from_str(&output.stdout).ok().filter(|_| output.succeeded);
         report.ok_or_else(|| failure(self, "cluster relay", &(output.stdout + &output.stderr)))

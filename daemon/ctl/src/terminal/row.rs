@@ -3,6 +3,7 @@
 use ratatui::style::Style;
 use ratatui::text::{Line, Span};
 use ringbeat_control::text::printable;
+use unicode_width::UnicodeWidthStr as _;
 
 use crate::mon::words::Toned;
 use crate::table::Tone;
@@ -85,11 +86,11 @@ impl Row {
         let (mut rows, mut used): (Vec<Self>, usize) = (vec![Self::default()], 0);
         for ((tone, text), emphasis) in &self.0 {
             for word in text.split_inclusive(' ') {
-                if used > INDENT.len() && word != " " && used + word.trim_end().chars().count() > width {
+                if used > INDENT.len() && word != " " && used + word.trim_end().width() > width {
                     rows.push(Self::of(INDENT));
                     used = INDENT.len();
                 }
-                used += word.chars().count();
+                used += word.width();
                 if let Some(row) = rows.last_mut() {
                     row.0.push(((*tone, word.to_owned()), *emphasis));
                 }

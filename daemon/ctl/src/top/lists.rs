@@ -1,6 +1,7 @@
 //! The panes of the resources and of the events.
 
 use ringbeat_control::{AddressReport, EventRecord, ResourceSnapshot, Severity};
+use unicode_width::UnicodeWidthStr as _;
 
 use super::draw::fitted;
 use super::model::{ClusterNews, Entry, PaneContent, Subject, TopModel};
@@ -25,9 +26,9 @@ pub(super) fn resources(model: &TopModel) -> PaneContent {
     };
     let names = resources.iter().map(full_name).chain(configured.iter().map(|entry| entry.address.clone()));
     let names = names.chain(details.checks().map(|(_, name, _)| name.clone()));
-    let name_width: usize = names.map(|name| name.chars().count()).max().unwrap_or(0).min(NAME_MAX);
+    let name_width: usize = names.map(|name| name.width()).max().unwrap_or(0).min(NAME_MAX);
     let kind_width: usize =
-        resources.iter().map(|resource| kind(resource).chars().count()).fold(11, usize::max).min(NAME_MAX);
+        resources.iter().map(|resource| kind(resource).width()).fold(11, usize::max).min(NAME_MAX);
     let label = |name: &str, kind: &str| {
         Row::of(format!("{}  {}  ", fitted(name, name_width), fitted(kind, kind_width)))
     };

@@ -1,6 +1,7 @@
 //! The pane of the links: one node's margins to the timeout, now and over time.
 
 use ringbeat_admin::measure::{EdgeHistory, Hearing, HistorySpan, MeasureRequest, NodeHistory, PLOT_LEVELS};
+use unicode_width::UnicodeWidthStr as _;
 
 use super::draw::{fitted, short_time};
 use super::model::{Entry, PaneContent, Subject, TopModel};
@@ -18,9 +19,8 @@ pub(super) fn pane(model: &mut TopModel, width: usize) -> PaneContent {
     let snapshot = &model.cluster.snapshot;
     let is_own: bool = model.listener() == snapshot.status.node_name;
     let link_name = |model: &TopModel, id: u8| if is_own { model.link_name(id) } else { id.to_string() };
-    let peers: usize = snapshot.nodes.iter().map(|node| node.name.chars().count()).max().unwrap_or(0);
-    let links: usize =
-        model.link_ids().into_iter().map(|id| model.link_name(id).chars().count()).max().unwrap_or(0);
+    let peers: usize = snapshot.nodes.iter().map(|node| node.name.width()).max().unwrap_or(0);
+    let links: usize = model.link_ids().into_iter().map(|id| model.link_name(id).width()).max().unwrap_or(0);
     let names: usize = (links + 1 + peers).min(width / 6).max(NAME_LEAST);
     let columns: usize = width.saturating_sub(1 + names + FIGURES.len());
     model.plot_columns = columns.try_into().unwrap_or(u16::MAX);

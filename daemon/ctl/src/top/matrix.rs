@@ -2,6 +2,7 @@
 
 use ringbeat_admin::measure::{Hearing, LinkHearing, PeerHearing};
 use ringbeat_control::NodeSnapshot;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::draw::{fitted, short_time};
 use super::model::{Entry, PaneContent, Subject, TopModel};
@@ -194,13 +195,12 @@ enum Form {
 pub(super) fn pane(model: &TopModel, width: usize) -> PaneContent {
     let matrix: Matrix<'_> = Matrix::new(model);
     let (nodes, count) = (matrix.nodes, matrix.nodes.len());
-    let longest =
-        |texts: &mut dyn Iterator<Item = String>| texts.map(|text| text.chars().count()).max().unwrap_or(0);
+    let longest = |texts: &mut dyn Iterator<Item = String>| texts.map(|text| text.width()).max().unwrap_or(0);
     let names: usize = longest(&mut nodes.iter().map(|node| node.name.clone())).min(NAME_MAX);
     let states: usize = longest(&mut nodes.iter().map(|node| state(node).1)).min(STATE_MAX);
     let titles: Vec<String> = matrix.links.iter().map(|id| format!("{}:", model.link_name(*id))).collect();
     let cells_width = |form: Form| match form {
-        Form::Words => titles.iter().map(|title| title.chars().count() + 2 + count * WIDE_CELL).sum(),
+        Form::Words => titles.iter().map(|title| title.width() + 2 + count * WIDE_CELL).sum(),
         Form::Symbols => 3 + matrix.links.len() * (count + 1),
         Form::Worst => 3 + count + 1,
     };
@@ -247,7 +247,7 @@ fn fault_line(faults: &[(Cell, [usize; 2], String)], width: usize) -> Row {
         if shown < faults.len() { format!("{} faults: ", faults.len()) } else { String::new() }
     };
     let fits = |shown: &usize| {
-        let texts: usize = faults[..*shown].iter().map(|(.., text)| text.chars().count() + 2).sum();
+        let texts: usize = faults[..*shown].iter().map(|(.., text)| text.width() + 2).sum();
         head(*shown).len() + texts <= width + 1
     };
     let shown: usize = (1..=faults.len().min(width / 20)).rfind(fits).unwrap_or(1);
@@ -275,11 +275,7 @@ fn cells(matrix: &Matrix<'_>, form: Form, titles: &[String], listener: usize) ->
     };
     let mut row = Row::default();
     for (block, title) in blocks.into_iter().zip(titles) {
-        row = row.plain(if form == Form::Words {
-            " ".repeat(title.chars().count() + 2)
-        } else {
-            "|".to_owned()
-        });
+        row = row.plain(if form == Form::Words { " ".repeat(title.width() + 2) } else { "|".to_owned() });
         for cell in block {
             row = row.toned(
                 cell.tone(),

@@ -194,8 +194,10 @@ impl Cib {
     pub fn imported(&self) -> Imported {
         let mut open: Vec<ImportError> = self.open.iter().chain(&self.faults).cloned().collect();
         let mut text: String = self.text(&open);
-        if let Some(error) = excess_length(&text, &self.file) {
-            open.push(error);
+        let late: Vec<ImportError> =
+            crate::text::replaced_values(&text, &self.file).chain(excess_length(&text, &self.file)).collect();
+        if !late.is_empty() {
+            open.extend(late);
             text = self.text(&open);
         }
         Imported { node: None, cluster: Some(text), notes: self.notes.clone(), open }
@@ -431,12 +433,6 @@ impl<'a> Converter<'a> {
                 format!("the parameter {name} of {id} is kept outside the CIB"),
                 &help,
             );
-        }
-        for (name, _) in
-            parameters.iter().filter(|(_, value)| value.text().is_some_and(|it| it.contains('\u{fffd}')))
-        {
-            let message = format!("the parameter {name} of {} is not UTF-8", primitive.element.id());
-            self.leave_open(primitive.element, message, "correct the value, or convert the file with iconv");
         }
         parameters
     }

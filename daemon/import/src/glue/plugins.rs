@@ -220,8 +220,9 @@ fn ipmi(given: &mut Parameters, device: &mut PluginDevice) {
             ("passwd_method", "file") => {
                 // The agent passes this command to a shell.
                 if let Some(path) = device.parameters.remove("password") {
-                    let path = path.to_string().replace('\'', r"'\''");
-                    device.set("password_script", &format!("head -n 1 '{path}'"));
+                    let path = path.to_string();
+                    let path = shlex::try_quote(&path).unwrap_or_default();
+                    device.set("password_script", &format!("head -n 1 {path}"));
                 }
             }
             _ => device.unsupported(name),

@@ -405,10 +405,8 @@ impl World {
             .map(|it| Desired::clone(it))
             .collect();
         let addresses = inherited(&machine.host.entries(), |ifindex| machine.host.interface_name(ifindex));
-        let absent = StoredAbsence {
-            store_view: node.replica().last_view(),
-            report: node.disk.absent.clone(),
-        };
+        let absent =
+            StoredAbsence { store_view: node.replica().last_view(), report: node.disk.absent.clone() };
         let read = read_as(&self.upper.story, slot, self.calm.is_some());
         let stored =
             node.daemon.failover.load_newest(StoredHistory { history: &machine.record.history, read: &read });

@@ -39,7 +39,7 @@ impl NicSettings<'_> {
         if !has_xdp {
             return XdpRefusal { remedy: None, lacks_xdp: true };
         }
-        let name: String = ringbeat_admin::ports::shell_word(self.name);
+        let name: String = ringbeat_admin::shell::quoted(self.name);
         let mut commands: Vec<String> = Vec::new();
         if self.has_lro {
             commands.push(format!("ethtool -K {name} lro off"));

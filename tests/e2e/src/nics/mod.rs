@@ -95,7 +95,10 @@ fn other_traffic_comes(ctx: &mut Ctx) -> Result<()> {
         uses_tc(&n3, 0, DatapathReason::DefaultRoute)
     })?;
     for node in lab.nodes() {
-        ensure!(detailed_link(&node, 1)?.datapath.hook == DatapathHook::Native, "the other link has changed too");
+        ensure!(
+            detailed_link(&node, 1)?.datapath.hook == DatapathHook::Native,
+            "the other link has changed too"
+        );
     }
     ctx.step("the next start remembers a route that comes late");
     ip(&n1, "route del default")?;

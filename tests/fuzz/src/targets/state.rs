@@ -71,9 +71,7 @@ impl Node {
 
     fn view(&mut self, epoch: u64, members: u64) {
         self.give(Input::Transitional);
-        self.give(Input::Regular {
-            view: View::new(epoch, 0, members, 5000, 1),
-        });
+        self.give(Input::Regular { view: View::new(epoch, 0, members, 5000, 1) });
     }
 
     fn propose(&mut self, value: &[u8]) {

@@ -23,8 +23,5 @@ pub(super) use self::staleness::Staleness;
 pub(super) use self::standby::{StandbyPlan, Successor};
 pub use self::stored::StoredReport;
 pub use self::version::Version;
-pub(super) use self::wire::{
-    CLEANUPS_MAX, Cleanup, Fact, Message, Terms,
-    Update, short,
-};
+pub(super) use self::wire::{CLEANUPS_MAX, Cleanup, Fact, Message, Terms, Update, short};
 pub use self::wire::{Refresh, is_of_failover};

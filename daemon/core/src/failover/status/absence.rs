@@ -237,10 +237,9 @@ impl Absences {
             let lost = all.peers.get(slot).filter(|_| may_act && !context.view.has(*slot));
             let reading = match (node.state, lost) {
                 (NodeState::Unclean | NodeState::Unseen, Some(clock)) => clock.read(now_ns),
-                (NodeState::Online, _) if !may_act && context.mutation != Mutation::StoppedAtOnce => all
-                    .members
-                    .get(slot)
-                    .map_or_else(|| self.own.read(now_ns), |clock| clock.read(now_ns)),
+                (NodeState::Online, _) if !may_act && context.mutation != Mutation::StoppedAtOnce => {
+                    all.members.get(slot).map_or_else(|| self.own.read(now_ns), |clock| clock.read(now_ns))
+                }
                 _ => continue,
             };
             let flapping_ns = reading.total_ns.saturating_sub(spare_ns);

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_common::view::View;
+
 use super::book::Book;
-use crate::failover::context::NodeContext;
 use crate::failover::interface::Peer;
 use crate::failover::message::Fact;
 use crate::failover::watchdog::{extension_ms, longer, wait_ns};

@@ -35,7 +35,10 @@ impl Cluster {
         self.run();
         self.view(0b011);
         let daemon = self.daemon(0);
-        StoredAbsence { store_view: Some(daemon.context.view), report: daemon.changed_absence().unwrap() }
+        StoredAbsence {
+            store_view: Some(daemon.context.view),
+            report: daemon.changed_absence().expect("a change"),
+        }
     }
 }
 
@@ -119,9 +122,7 @@ fn the_first_stored_format_is_still_read() {
     let text = format!("{DUMMY}{DEVICE}");
     let mut cluster = Cluster::new(3, &text);
     let stored = cluster.shut_down_last();
-    cluster.restart_with(0, &text, |daemon| {
-        daemon.recall_absent(StoredAbsence { report, ..stored })
-    });
+    cluster.restart_with(0, &text, |daemon| daemon.recall_absent(StoredAbsence { report, ..stored }));
     cluster.view(0b011);
     cluster.run();
     assert_eq!(cluster.fences, []);

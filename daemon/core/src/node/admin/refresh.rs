@@ -2,8 +2,8 @@
 
 use super::{AdminProgress, ClusterFacts, RefusalReason, WaitReason};
 use crate::failover::Refresh;
-use crate::policy::plan::Task;
 use crate::policy;
+use crate::policy::plan::Task;
 
 pub(super) fn checked(
     name: Option<&str>,

@@ -21,9 +21,8 @@ pub fn scoped(address: IpAddr, interface: &str) -> IpAddr {
     match address {
         IpAddr::V6(plain) if is_link_local(address) => {
             // FNV-1a. It must stay the same, because the next daemon finds these in the gate table.
-            let digest = interface.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
-                (sum ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
-            });
+            let digest =
+                ringbeat_common::fnv::extend_64(ringbeat_common::fnv::EMPTY_64, interface.as_bytes());
             Ipv6Addr::from_bits(PREFIX | u128::from(digest << 16) << 48 | plain.to_bits() & HOST_BITS).into()
         }
         _ => address,

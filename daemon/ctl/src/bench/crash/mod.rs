@@ -138,8 +138,7 @@ fn fail_once(
         .map_err(|why| refusal(format!("the floating IP cannot be probed: {why}"), "see `ringbeat mon`"))?;
     let request =
         operation::begin(Operation::Silence { node: plan.node.clone(), ms: plan.silence_ms }, "bench crash");
-    let begun: OperationReport =
-        operation::accepted(cluster.request(&request)?)?;
+    let begun: OperationReport = operation::accepted(cluster.request(&request)?)?;
     let ended: OperationReport = cluster.follow(begun, RUN_TIMEOUT, |_| ())?;
     let prober: Option<String> = probe.facts().map(|facts| facts.node);
     let stamps: BTreeMap<String, FailureStamps> = probe.stamps(&plan.node)?;

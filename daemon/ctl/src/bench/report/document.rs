@@ -52,20 +52,15 @@ pub(in crate::bench) struct Document {
 
 /// Breaks a paragraph into lines, of which those after the first begin with `indent` blanks.
 fn wrapped(first: &str, paragraph: &str, indent: usize) -> String {
-    let (mut text, mut used): (String, usize) = (first.to_owned(), first.len());
-    for (position, word) in one_line(paragraph).split(' ').enumerate() {
-        let width: usize = word.chars().count();
-        if position != 0 && used + 1 + width > TEXT_WIDTH {
-            _ = write!(text, "\n{:indent$}", "");
-            used = indent;
-        } else if position != 0 {
-            text.push(' ');
-            used += 1;
-        }
-        text.push_str(word);
-        used += width;
-    }
-    text + "\n"
+    let indent = " ".repeat(indent);
+    let options = textwrap::Options::new(TEXT_WIDTH)
+        .initial_indent(first)
+        .subsequent_indent(&indent)
+        .break_words(false)
+        .word_separator(textwrap::WordSeparator::AsciiSpace)
+        .word_splitter(textwrap::WordSplitter::NoHyphenation)
+        .wrap_algorithm(textwrap::WrapAlgorithm::FirstFit);
+    textwrap::fill(&one_line(paragraph), options) + "\n"
 }
 
 /// Backquotes stay, because they mark commands and can do no harm.

@@ -8,10 +8,11 @@ mod summary;
 pub(super) mod svg;
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ringbeat_config::text::{DecodedText, read_bounded};
 use serde::Serialize;
 
 pub(super) use self::document::{Document, Grid};
@@ -23,7 +24,7 @@ use crate::output::Output;
 use crate::table::one_line;
 
 /// The largest result that can be compared.
-const SAVED_BYTES_MAX: u64 = 256 << 20;
+const SAVED_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Debug, Args)]
 pub(super) struct ReportOptions {
@@ -108,15 +109,16 @@ fn unwritable(path: &Path, error: &io::Error) -> Failure {
 }
 
 fn read(path: &Path) -> Result<Vec<Series>, Failure> {
-    let mut text: String = String::new();
-    let read = File::open(path).and_then(|file| file.take(SAVED_BYTES_MAX).read_to_string(&mut text));
+    let read = File::open(path).and_then(|file| read_bounded(file, SAVED_BYTES_MAX));
     let label: String = one_line(&path.file_stem().unwrap_or_default().to_string_lossy());
-    read.map_err(|error| error.to_string()).and_then(|_| Series::parse(&text, &label)).map_err(|why| {
-        refusal(
-            format!("cannot compare with {}: {}", shown(path), one_line(&why)),
-            "give --compare a file from `ringbeat bench --json FILE` or `ringbeat probe ADDRESS -o json`",
-        )
-    })
+    read.map_err(|error| error.to_string())
+        .and_then(|bytes| Series::parse(&DecodedText::new(&bytes).text, &label))
+        .map_err(|why| {
+            refusal(
+                format!("cannot compare with {}: {}", shown(path), one_line(&why)),
+                "give --compare a file from `ringbeat bench --json FILE` or `ringbeat probe ADDRESS -o json`",
+            )
+        })
 }
 
 #[cfg(test)]

@@ -52,8 +52,7 @@ struct SavedOutage {
 impl Series {
     /// The series of a saved result, at least one.
     pub(in crate::bench) fn parse(text: &str, label: &str) -> Result<Vec<Self>, String> {
-        let saved: SavedResult =
-            serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())?;
+        let saved: SavedResult = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let links = saved.peers.iter().flat_map(|peer| &peer.links);
         let slowest: Option<&SavedLink> =
             links.max_by(|one, other| one.timeout_ms.total_cmp(&other.timeout_ms));
@@ -101,7 +100,7 @@ mod tests {
 
     #[test]
     fn the_ended_outages_of_a_probe_are_a_series_and_other_files_are_refused() {
-        let saved = "\u{feff}{\"outages\": [{\"outage_ms\": 3.5, \"ended\": true}, {\"outage_ms\": 9, \"ended\": false}]}\r\n";
+        let saved = "{\"outages\": [{\"outage_ms\": 3.5, \"ended\": true}, {\"outage_ms\": 9, \"ended\": false}]}\r\n";
         let series = Series::parse(saved, "a").unwrap().remove(0);
         assert_eq!((series.runs(), series.missed), (2, 1));
         assert_eq!((series.description(), series.outage_ms), ("a, real".to_owned(), vec![3.5]));

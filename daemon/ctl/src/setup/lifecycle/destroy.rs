@@ -34,11 +34,7 @@ pub(super) fn confirm(output: Output, nodes: &SelectedNodes, is_all: bool, yes: 
 fn starts_directory(nodes: &SelectedNodes) -> String {
     let control =
         nodes.config.as_ref().map_or(Path::new(ringbeat_control::SOCKET_PATH), |it| it.cluster().control());
-    format!(
-        "{}'{}'",
-        shell_path(""),
-        RuntimeFile::Starts.beside(control).to_string_lossy().replace('\'', r"'\''")
-    )
+    shell_path(&RuntimeFile::Starts.beside(control).to_string_lossy())
 }
 
 /// A daemon that has died, or has stopped in maintenance, leaves resources running.

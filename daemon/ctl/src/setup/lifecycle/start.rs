@@ -56,7 +56,7 @@ pub(super) fn run(
     }
     let text = ask::<StateReport>(&mut nodes.shells[0], "config show")?.value.unwrap_or_default();
     if crate::desired::parse_stored(&text).is_ok_and(|it| it.cluster.stop_all_resources) {
-        output.warn(&format!("no resource runs until `ringbeat property unset {STOP_PROPERTY}`"));
+        output.warn("no resource runs until `ringbeat property unset stop_all_resources`");
     }
     Ok(())
 }
@@ -78,7 +78,10 @@ fn advance(shell: &mut NodeShell, names: &[String]) -> Result<Option<String>, Se
         return Ok(Some(report.line()));
     }
     if is_stopped_by_property(&store.changes) {
-        let _ = query::<Value>(shell, "property unset stop_all_resources --reason 'the cluster has started again'")?;
+        let _ = query::<Value>(
+            shell,
+            "property unset stop_all_resources --reason 'the cluster has started again'",
+        )?;
         return Ok(Some("stop_all_resources is still set".to_owned()));
     }
     let overview: Value = ask(shell, "resources")?;
@@ -95,5 +98,8 @@ fn is_stopped_by_property(changes: &[ChangeReport]) -> bool {
         change.reason.starts_with("config ")
             || change.reason.to_lowercase().replace('-', "_").contains("stop_all_resources")
     };
-    changes.iter().rfind(may_set).is_some_and(|change| change.reason.ends_with("until the cluster starts again"))
+    changes
+        .iter()
+        .rfind(may_set)
+        .is_some_and(|change| change.reason.ends_with("until the cluster starts again"))
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use ringbeat_admin::doctor::{Finding, Health};
-use ringbeat_admin::ports::{IDLE_EXIT_MAX_US, PortFacts, ProbedPort, shell_word};
+use ringbeat_admin::ports::{IDLE_EXIT_MAX_US, PortFacts, ProbedPort};
+use ringbeat_admin::shell;
 use ringbeat_config::Config;
 use ringbeat_control::{DatapathHook, DetailedLinkReport, EdgeState, LinkState};
 
@@ -81,7 +82,7 @@ impl Crossing {
             others.join(", ")
         );
         let blink: String =
-            format!("`ethtool --identify {}` on {node} blinks the port", shell_word(interface));
+            format!("`ethtool --identify {}` on {node} blinks the port", shell::quoted(interface));
         let advice: String = match &self.right_port {
             Some(port) => format!("move that cable to {port}; {blink}"),
             None => format!("connect it to link {link}; {blink}"),
@@ -152,7 +153,7 @@ fn silent_links(node: &NodeSurvey, nodes: &[NodeSurvey], crossed: &[Crossing]) -
     let mut findings: Vec<Finding> = Vec::new();
     for link in &node.links {
         let name: String = format!("link {} ({}) on {}", link.id, link.interface, node.name);
-        let first: String = shell_word(interfaces(link).next().unwrap_or_default());
+        let first: String = shell::quoted(interfaces(link).next().unwrap_or_default());
         if link.state == LinkState::Down {
             let found: String =
                 format!("{name} is down: {}", link.reason.as_deref().unwrap_or("no reason is known"));
@@ -312,14 +313,15 @@ fn negotiation(node: &NodeSurvey, nic: &PortFacts, fastest: Option<u32>) -> Opti
     };
     let advice: String = format!(
         "run `ethtool -s {} autoneg on` on {}, which resets the link; if that fails, replace the cable",
-        shell_word(&nic.name),
+        shell::quoted(&nic.name),
         node.name
     );
     Some(Finding::new("speed", health, format!("{} on {} runs at {how}", nic.name, node.name), advice))
 }
 
 fn latency_settings(node: &NodeSurvey, nic: &PortFacts) -> Vec<Finding> {
-    let (place, word): (String, String) = (format!("{} on {}", nic.name, node.name), shell_word(&nic.name));
+    let (place, word): (String, String) =
+        (format!("{} on {}", nic.name, node.name), shell::quoted(&nic.name));
     let warning = |check: &str, found: String, command: String| {
         Finding::new(check, Health::Warning, found, format!("run `{command}` on {}, {OR_TUNE}", node.name))
     };

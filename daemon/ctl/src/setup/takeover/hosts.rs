@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ringbeat_admin::former_engine::{FORGET, TakeoverFiles, locked, quoted, record};
+use ringbeat_admin::former_engine::{FORGET, TakeoverFiles, locked, record};
+use ringbeat_admin::shell::quoted;
 use ringbeat_config::NodeAddress;
 use ringbeat_core::node::admin::migration::{ResourceOwner, TakeoverStage};
 

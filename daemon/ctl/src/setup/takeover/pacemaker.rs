@@ -4,9 +4,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringbeat_admin::former_engine::pacemaker::{self, IN_CIB_DIRECTORY};
-use ringbeat_admin::former_engine::{quoted, record};
+use ringbeat_admin::former_engine::record;
 use ringbeat_admin::replacement::handler_bans;
 use ringbeat_admin::resource_index::ResourceIndex;
+use ringbeat_admin::shell::quoted;
 use ringbeat_core::node::admin::migration::{EngineKind, TakeoverStage};
 use ringbeat_core::policy::desired::{Desired, Kind, Meta};
 use ringbeat_import::cib::{Cib, CibOptions};

@@ -4,7 +4,8 @@ mod segments;
 
 use std::time::Duration;
 
-use ringbeat_admin::ports::{HostPorts, PortFacts, ProbedPort, shell_word};
+use ringbeat_admin::ports::{HostPorts, PortFacts, ProbedPort};
+use ringbeat_admin::shell;
 
 pub(super) use self::segments::{Cabling, WiredLink};
 use super::error::{ErrorKind, SetupError};
@@ -57,7 +58,8 @@ pub(super) fn probe(
         if ports[node].is_empty() {
             return Ok(Vec::new());
         }
-        let names: String = ports[node].iter().map(|name| format!(" --port={}", shell_word(name))).collect();
+        let names: String =
+            ports[node].iter().map(|name| format!(" --port={}", shell::quoted(name))).collect();
         // It has to live until it has taken its ports down again.
         let script: String = format!(
             "trap '' HUP INT PIPE; ringbeatd --probe-ports {token}:{node}:{}{names}",

@@ -67,8 +67,7 @@ impl Tenures {
                 (node.pinned_array("GATE_LOGS", GATES_MAX), node.pinned_array("GATE_PASTS", GATES_MAX));
             let passes = node.pinned_array("GATE_PASSES", PASS_ROWS * GATES_MAX);
             let ((Ok((map, present)), Ok((_, past))), Ok((_, passes))) = (pinned, passes) else { continue };
-            let log =
-                Log { node: node.id()?, gates: GateLogs { present, passes, past }, forgotten_ns: 0 };
+            let log = Log { node: node.id()?, gates: GateLogs { present, passes, past }, forgotten_ns: 0 };
             self.logs.borrow_mut().entry(map).or_insert(log);
         }
         Ok(())

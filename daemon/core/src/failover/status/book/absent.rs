@@ -13,7 +13,6 @@ use ringbeat_common::view::View;
 use super::bound::BLANK;
 use super::{Book, Node, Report};
 use crate::failover::message::{Fact, Record, Standing};
-use crate::membership::choice::bits;
 
 /// What this daemon was given before its first view.
 #[derive(Clone, Copy, Debug, Default)]
