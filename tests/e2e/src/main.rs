@@ -96,6 +96,7 @@ mod services;
 mod state;
 mod statements;
 mod stops;
+mod stored;
 mod strangers;
 mod support;
 mod survivor;
@@ -285,6 +286,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         discovery::TESTS,
         witness::TESTS,
         state::TESTS,
+        stored::TESTS,
         interface::TESTS,
         services::TESTS,
         unmoved::TESTS,
