@@ -51,7 +51,7 @@ enum Verb {
         /// Accepted for habit's sake: the build is always a release build
         #[arg(long)]
         release: bool,
-        /// Build the earlier releases from git history instead, for the upgrade tests
+        /// Build the previous release from git history instead, for the upgrade tests
         #[arg(long)]
         old_releases: bool,
         /// Also the end-to-end tests, for `target/release/ringbeat-lab e2e`
@@ -242,7 +242,7 @@ fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
     };
     process::build(workspace, profile, more)?;
     if verb == "bench" && args.iter().any(|arg| arg == "regression") {
-        old_releases::build_previous(workspace)?;
+        old_releases::build(workspace)?;
     }
     if verb == "e2e" && suite::needs_optimized_daemon(workspace, args) {
         process::build_optimized_daemon(workspace)?;

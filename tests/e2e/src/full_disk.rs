@@ -160,8 +160,8 @@ fn reserved_later(ctx: &mut Ctx) -> Result<()> {
 
 /// An earlier release reads the reserved store and a padded file.
 fn downgrade(ctx: &mut Ctx) -> Result<()> {
-    let old = program("ringbeatd")?.with_file_name("../releases/0.3.0/ringbeatd");
-    ensure!(old.exists(), Skip("no release 0.3.0; run `cargo xtask build --old-releases`".to_owned()));
+    let old = program("ringbeatd")?.with_file_name("../releases/0.5.0/ringbeatd");
+    ensure!(old.exists(), Skip("no release 0.5.0; run `cargo xtask build --old-releases`".to_owned()));
     let lab = machines(ctx, 2, FileSystem::Tmpfs)?;
     serve(&lab)?;
     let n1 = lab.node("n1")?;

@@ -110,6 +110,12 @@ fn refusals_and_destroy(ctx: &mut Ctx) -> Result<()> {
     ensure!(running(&lab)? == 3, "the command has not waited");
     ringbeat(&n1, "resource manage a", 0)?;
 
+    ctx.step("a stop by release 0.3.0 ends");
+    let stop = ["property", "set", "stop_all_resources=true", "--reason", "until the cluster starts again"];
+    ensure!(n1.output("ringbeat", &stop)?.status.success());
+    cluster(&lab, "start --all", 0, "started on n1, n2, n3")?;
+    ensure!(running(&lab)? == 3, "the stop has not ended");
+
     ctx.step("the administrator's own stop_all_resources stays");
     ringbeat(&n1, "property set stop-all-resources=true", 0)?;
     cluster(&lab, "stop --all", 0, "stopped")?;

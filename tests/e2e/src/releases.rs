@@ -1,11 +1,11 @@
-//! The earlier releases, built from git history: rolling upgrades, their state directories, and their `ringbeat`.
+//! The previous release, built from git history: rolling upgrades from it, and its `ringbeat`.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::protocol::Versions;
 use ringbeat_lab::{
-    Lab, LabSpec, Node, StartOptions,
+    Lab, Node, StartOptions,
     bench::{failover::services::apply, prober::Prober},
     lab::program,
     web::{self, PROCESS, ask, shop},
@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::{
     Broken, Ctx, Need, Skip, Test,
     support::{
-        expect::{PATIENCE, all_up, client, quiet, status, wait},
+        expect::{PATIENCE, all_up, client, quiet, status, wait, wait_for},
         floating_ip::{ADDRESS, AWAY_MS, holder, patient, whole},
         holder_watch::Watch,
         resources::{LONG, double, is_at_rest, runs_on},
@@ -24,25 +24,22 @@ use crate::{
 
 const NEEDS: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Releases];
 
-/// `xtask/src/old_releases.rs` has the commit of each release.
-macro_rules! from_each {
-    ($($release:literal),*) => {
-        &[$(
-            Test { name: concat!("releases/upgrade_from_", $release), needs: NEEDS, timeout: LONG, run: |ctx| upgrade(ctx, $release) },
-            Test { name: concat!("releases/failover_with_", $release), needs: NEEDS, timeout: LONG, run: |ctx| failover(ctx, $release) },
-            Test { name: concat!("releases/state_of_", $release), needs: NEEDS, timeout: LONG, run: |ctx| state(ctx, $release) },
-            Test { name: concat!("releases/command_of_", $release), needs: NEEDS, timeout: LONG, run: |ctx| command(ctx, $release) },
-            Test { name: concat!("releases/operations_with_", $release), needs: NEEDS, timeout: LONG, run: |ctx| operations(ctx, $release) },
-        )*
-        Test { name: "releases/kernel_pacing_of_0.4.0", needs: NEEDS, timeout: LONG, run: kernel_pacing }]
-    };
-}
-pub(super) const TESTS: &[Test] = from_each!("0.1.0", "0.2.0", "0.3.0", "0.4.0");
+/// `xtask/src/old_releases.rs` has its commit.
+const RELEASE: &str = "0.5.0";
+
+pub(super) const TESTS: &[Test] = &[
+    Test { name: "releases/upgrade", needs: NEEDS, timeout: LONG, run: upgrade },
+    Test { name: "releases/absent_node", needs: NEEDS, timeout: LONG, run: absent_node },
+    Test { name: "releases/failover", needs: NEEDS, timeout: LONG, run: failover },
+    Test { name: "releases/command", needs: NEEDS, timeout: LONG, run: command },
+    Test { name: "releases/operations", needs: NEEDS, timeout: LONG, run: operations },
+];
 
 /// The longest time without an answer during a rolling upgrade: less than a failover takes.
 const SILENCE_MS: u64 = 20;
+const MANY_ADDRESSES: u32 = 260;
 const DATABASE: &str = "[defaults]\nresource_stickiness = 100\n[[resource]]\nname = 'database'\nkind = 'ocf'\nagent = 'heartbeat:Dummy'\n";
-/// Commands that every release has, and that change nothing.
+/// Commands that change nothing.
 const QUERIES: [&str; 16] = [
     "status",
     "link",
@@ -70,15 +67,12 @@ struct OldCluster {
 }
 
 impl OldCluster {
-    fn start(ctx: &Ctx, release: &str) -> Result<Self> {
-        Self::start_with(ctx.spec(), release)
-    }
-
-    fn start_with(mut spec: LabSpec, release: &str) -> Result<Self> {
-        let folder = program("ringbeatd")?.with_file_name("../releases").join(release);
+    fn start(ctx: &Ctx) -> Result<Self> {
+        let (mut spec, folder) =
+            (ctx.spec(), program("ringbeatd")?.with_file_name("../releases").join(RELEASE));
         ensure!(
             folder.exists(),
-            Skip(format!("no release {release}; run `cargo xtask build --old-releases`"))
+            Skip(format!("no release {RELEASE}; run `cargo xtask build --old-releases`"))
         );
         patient(&mut spec);
         let cluster = Self { lab: Lab::up(spec)?, folder };
@@ -88,7 +82,10 @@ impl OldCluster {
         all_up(&cluster.lab)?;
         whole(&cluster.lab)?;
         let n1 = cluster.lab.node("n1")?;
-        ensure!(status(&n1)?.version != env!("CARGO_PKG_VERSION"), "the earlier release is this one");
+        ensure!(
+            status(&n1)?.ring.protocol < u64::from(Versions::OWN.newest),
+            "the earlier release is this one"
+        );
         wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
         cluster.change(&n1, "the first")?;
         cluster.settle()?;
@@ -127,11 +124,7 @@ impl OldCluster {
 
     /// A graceful restart into another build.
     fn replace(&self, node: &Node<'_>, next: &StartOptions) -> Result<()> {
-        client(node)?.handover(AWAY_MS - 1000)?;
-        node.stop(PATIENCE)?;
-        node.start(next)?;
-        node.wait_ready(PATIENCE)?;
-        ensure!(status(node)?.adopted.is_some(), "{}: the restart was not graceful", node.name());
+        restart_gracefully(node, next)?;
         self.settle()
     }
 
@@ -145,15 +138,24 @@ impl OldCluster {
     }
 }
 
+fn restart_gracefully(node: &Node<'_>, next: &StartOptions) -> Result<()> {
+    client(node)?.handover(AWAY_MS - 1000)?;
+    node.stop(PATIENCE)?;
+    node.start(next)?;
+    node.wait_ready(PATIENCE)?;
+    ensure!(status(node)?.adopted.is_some(), "{}: the restart was not graceful", node.name());
+    Ok(())
+}
+
 /// Node by node, with one step back, while two clients count lost answers and the configuration changes.
-fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
-    let cluster = OldCluster::start(ctx, release)?;
+fn upgrade(ctx: &mut Ctx) -> Result<()> {
+    let cluster = OldCluster::start(ctx)?;
     let (lab, new, old) = (&cluster.lab, StartOptions::default(), cluster.old());
     let (held, server) = (holder(lab)?, cluster.server()?);
     let (watch, prober) = (Watch::on(lab)?, Prober::watch(lab, web::ADDRESS.parse()?)?);
     let database = runs_on(&lab.node("n1")?, "database")?;
     for (name, next) in [("n1", &new), ("n1", &old), ("n1", &new), ("n2", &new), ("n3", &new)] {
-        let step = format!("{name} to {}", if next.executable.is_some() { release } else { "this build" });
+        let step = format!("{name} to {}", if next.executable.is_some() { RELEASE } else { "this build" });
         ctx.step(&step);
         // The next daemon needs the last change on its own disk.
         quiet();
@@ -167,14 +169,9 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
                 crate::support::drivers::driver_program(&node, "hb0")? == program,
                 "the driver got another program"
             );
-            // From 0.4.0 on, the driver has a stub, behind which the program is replaced.
             let hook: &str = crate::support::expect::detailed_link(&node, 0)?.datapath.hook.name();
-            ensure!(
-                hook == if release < "0.4.0" { "tc" } else { "native" },
-                "heartbeats are answered at {hook}"
-            );
+            ensure!(hook == "native", "heartbeats are answered at {hook}");
         }
-        // From 0.3.0 on, the gates log their passes in a further map.
         watch.tenures.refresh(lab)?;
         cluster.change(&node, &step)?;
         cluster.change(&other, &format!("after {step}"))?;
@@ -187,11 +184,6 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
             "an address or the web server has moved"
         );
         ensure!(runs_on(&other, "database")? == database, "the database has moved");
-        if name == "n2" && release < "0.3.0" {
-            let named =
-                || -> Result<Vec<String>> { Ok(client(&other)?.builds()?.builds.into_keys().collect()) };
-            wait("the upgraded nodes, and no other, report their build", || Ok(named()? == ["n1", "n2"]))?;
-        }
     }
     let found = double(&prober.answers());
     ensure!(found.is_none(), Broken(format!("two nodes served the web server's address: {found:?}")));
@@ -210,43 +202,54 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
     watch.judge(cluster.lab)
 }
 
-/// Nodes whose kernel paces the heartbeats are upgraded, gracefully and after a crash, and keep nothing of the pacer.
-fn kernel_pacing(ctx: &mut Ctx) -> Result<()> {
-    let cluster_extra = [("kernel_pacing".to_owned(), "true".to_owned())].into();
-    let cluster = OldCluster::start_with(LabSpec { cluster_extra, ..ctx.spec() }, "0.4.0")?;
-    let lab = &cluster.lab;
-    let traces = |node: &Node<'_>| -> Result<[bool; 4]> {
-        let listing = node.output("sh", &["-c", "ls /sys/class/net /sys/fs/bpf/ringbeat-lab/*"])?;
-        ensure!(listing.status.success(), "{listing:?}");
-        let listing = String::from_utf8(listing.stdout)?;
-        Ok(["rbpace", "PACER", "TEMPLATES", "program-pacer_"].map(|name| listing.contains(name)))
-    };
-    let before = (holder(lab)?, cluster.server()?);
-    let watch = Watch::on(lab)?;
-    for node in lab.nodes() {
-        wait("the kernel paces", || Ok(traces(&node)? == [true; 4]))?;
-        quiet();
-        cluster.replace(&node, &StartOptions::default())?;
-        wait("the pacer's interface and pins are gone", || Ok(traces(&node)? == [false; 4]))?;
-        ensure!((holder(lab)?, cluster.server()?) == before, "an address or the web server has moved");
+/// n3 is off meanwhile, and one node holds more addresses than the first map has room for.
+fn absent_node(ctx: &mut Ctx) -> Result<()> {
+    let cluster = OldCluster::start(ctx)?;
+    let (lab, n1) = (&cluster.lab, cluster.lab.node("n1")?);
+    let mut text = shop()?.replace("stonith_enabled = false", "") + DATABASE;
+    text += "[[fence_device]]\nname = 'pdu'\nagent = '/bin/false'\n";
+    text += "[[location]]\nname = 'crowd'\nresource_pattern = '^ip-'\nnode = 'n1'\nscore = 1000\n";
+    for number in 1..=MANY_ADDRESSES {
+        let address = format!("fd99::{number:x}/64");
+        text += &format!("[[resource]]\nname = 'ip-{number}'\nkind = 'address'\n");
+        text += &format!("parameters = {{ address = '{address}', interface = 'svc0' }}\n");
     }
-    let silent_ms: u64 = watch.prober.longest_unanswered_ns() / 1_000_000;
-    ensure!(silent_ms <= SILENCE_MS, "the address was silent for {silent_ms} ms");
+    apply(&n1, &text)?;
+    lab.node("n3")?.stop(PATIENCE)?;
+    let is_settled = || Ok(is_at_rest(&n1)? && runs_on(&n1, &format!("ip-{MANY_ADDRESSES}"))? == ["n1"]);
+    wait_for(LONG, "all addresses run on n1", is_settled)?;
+    let server = cluster.server()?;
 
-    ctx.step("back to 0.4.0, whose daemon is then killed");
-    let n1 = lab.node("n1")?;
-    cluster.replace(&n1, &cluster.old())?;
-    wait("the kernel paces again", || Ok(traces(&n1)? == [true; 4]))?;
-    n1.kill()?;
-    n1.start(&StartOptions::default())?;
+    for (name, other) in [("n1", "n2"), ("n2", "n1")] {
+        ctx.step(&format!("{name} to this build"));
+        quiet();
+        let (node, other) = (lab.node(name)?, lab.node(other)?);
+        let since = client(&other)?.stats()?.events_told;
+        restart_gracefully(&node, &StartOptions::default())?;
+        wait_for(LONG, "nothing is left to do", is_settled)?;
+        quiet();
+        let events = client(&other)?.events(Some(since), None)?;
+        let action =
+            events.iter().find(|event| event.kind.starts_with("resource_") || event.kind == "ordered");
+        ensure!(
+            action.is_none() && cluster.server()? == server,
+            "the upgrade of {name} has led to {action:?}"
+        );
+    }
+
+    ctx.step("the earlier command adds an address without an interface");
+    let file = lab.dir().join("next.toml");
+    text += "[[resource]]\nname = 'more'\nkind = 'address'\nparameters = { address = '10.78.0.201/24' }\n";
+    std::fs::write(&file, text)?;
+    cluster.ringbeat(&n1, true, &format!("config apply {} --wait", file.display()))?;
+    lab.node("n3")?.start(&cluster.old())?;
     cluster.settle()?;
-    wait("the pacer's interface and pins are gone", || Ok(traces(&n1)? == [false; 4]))?;
-    watch.judge(cluster.lab)
+    cluster.lab.down()
 }
 
 /// In a cluster of two releases, everything moves from a crashed old node to a new one, and back.
-fn failover(ctx: &mut Ctx, release: &str) -> Result<()> {
-    let cluster = OldCluster::start(ctx, release)?;
+fn failover(ctx: &mut Ctx) -> Result<()> {
+    let cluster = OldCluster::start(ctx)?;
     let lab = &cluster.lab;
     let (first, _) = cluster.server()?.context("the web server answered just before")?;
     quiet();
@@ -282,57 +285,9 @@ fn failover(ctx: &mut Ctx, release: &str) -> Result<()> {
     watch.judge(cluster.lab)
 }
 
-/// All nodes stop, one of them by a power failure, and this build starts from their state directories.
-fn state(ctx: &mut Ctx, release: &str) -> Result<()> {
-    let cluster = OldCluster::start(ctx, release)?;
-    let (lab, n1) = (&cluster.lab, cluster.lab.node("n1")?);
-    cluster.change(&lab.node("n2")?, "the second")?;
-    cluster.ringbeat(&n1, true, "node standby n2")?;
-    cluster.settle()?;
-    quiet();
-    let stored = |node: &Node<'_>| -> Result<Vec<(String, String, Option<String>)>> {
-        let changes = client(node)?.state(None)?.changes.into_iter();
-        changes
-            .map(|it| Ok((it.version.clone(), it.author, client(node)?.state(Some(&it.version))?.value)))
-            .collect()
-    };
-    let (history, before) = (stored(&n1)?, status(&n1)?);
-    ensure!(history.len() >= 3, "too few changes: {}", history.len());
-    // The first release keeps no event log.
-    let logged =
-        n1.var().join("events").exists().then(|| client(&n1).and_then(|mut it| Ok(it.events(None, None)?)));
-    let logged = logged.transpose()?.unwrap_or_default();
-    lab.crash("n3")?;
-    ["n2", "n1"].iter().try_for_each(|name| lab.node(name)?.stop(PATIENCE).map(drop))?;
-
-    ctx.step("each node opens its own store, without a peer");
-    for node in lab.nodes() {
-        node.start(&StartOptions::default())?;
-        node.wait_ready(PATIENCE)?;
-        wait("the store is open", || Ok(!stored(&node)?.is_empty()))?;
-        let kept = stored(&node)?;
-        let lost = history.iter().find(|change| !kept.contains(change)).map(|(version, ..)| version);
-        ensure!(lost.is_none(), Broken(format!("{} has lost or changed version {lost:?}", node.name())));
-        node.stop(PATIENCE)?;
-    }
-    ctx.step("the cluster starts");
-    lab.start_all()?;
-    cluster.settle()?;
-    let after = status(&n1)?;
-    let epochs = [&before, &after].map(|status| status.view.as_ref().map(|view| view.epoch));
-    ensure!(epochs[1] > epochs[0], Broken(format!("the view's epoch has not risen: {epochs:?}")));
-    ensure!(cluster.ringbeat(&n1, false, "node")?.contains("standby"), "the standby of n2 is forgotten");
-    let shown = cluster.ringbeat(&n1, false, "events --since 1h -o json")?;
-    let lost =
-        logged.iter().find(|it| it.kind == "resource_started" && !shown.contains(&it.stamp_ns.to_string()));
-    ensure!(lost.is_none(), "the event log has lost {lost:?}");
-    cluster.change(&n1, "after the upgrade")?;
-    cluster.lab.down()
-}
-
 /// The earlier `ringbeat` operates this daemon, and this `ringbeat` prints every JSON field that the earlier one did.
-fn command(ctx: &mut Ctx, release: &str) -> Result<()> {
-    let cluster = OldCluster::start(ctx, release)?;
+fn command(ctx: &mut Ctx) -> Result<()> {
+    let cluster = OldCluster::start(ctx)?;
     let n1 = cluster.lab.node("n1")?;
     let fields = |is_old: bool, query: &str| -> Result<BTreeSet<String>> {
         let mut paths = BTreeSet::new();
@@ -373,22 +328,16 @@ fn command(ctx: &mut Ctx, release: &str) -> Result<()> {
     wait("n3 is lost", || Ok(!client(&n1)?.detailed_failover()?.status_details.nodes.is_empty()))?;
     let text: String = client(&n1)?.failover()?.status.context("no status")?;
     ensure!(text.contains("unreachable_ms"), "the status text hides the grace period: {text}");
-    if release == "0.1.0" {
-        let refusal =
-            cluster.ringbeat(&n1, true, "resource list").err().context("0.1.0 has read a later field")?;
-        ensure!(refusal.to_string().contains("unknown field"), "{refusal}");
-    } else {
-        for line in ["resource list", "node", "explain web", "resource enable database"] {
-            cluster.ringbeat(&n1, true, line)?;
-        }
+    for line in ["resource list", "node", "explain web", "resource enable database"] {
+        cluster.ringbeat(&n1, true, line)?;
     }
     cluster.ringbeat(&n1, true, "handover --ms 1000")?;
     cluster.lab.down()
 }
 
 /// This `ringbeat` works on an earlier daemon and beside one, and the earlier release can read what operations have stored.
-fn operations(ctx: &mut Ctx, release: &str) -> Result<()> {
-    let cluster = OldCluster::start(ctx, release)?;
+fn operations(ctx: &mut Ctx) -> Result<()> {
+    let cluster = OldCluster::start(ctx)?;
     let n1 = cluster.lab.node("n1")?;
     let (new, old) = (StartOptions::default(), cluster.old());
     for (names, next) in [(&[][..], &new), (&["n1"], &new), (&["n2", "n3"], &new), (&["n1"], &old)] {
@@ -400,12 +349,9 @@ fn operations(ctx: &mut Ctx, release: &str) -> Result<()> {
             cluster.ringbeat(&n1, is_old, "resource restart web")?;
             cluster.settle()?;
             ensure!(cluster.server()? != before, "the web server has not restarted");
-            if release >= "0.3.0" {
-                let answer: Value =
-                    serde_json::from_str(&cluster.ringbeat(&n1, is_old, "why web -o json")?)?;
-                ensure!(answer["missing"].as_array().is_none_or(Vec::is_empty), "{answer}");
-                cluster.ringbeat(&n1, is_old, "resource reload database")?;
-            }
+            let answer: Value = serde_json::from_str(&cluster.ringbeat(&n1, is_old, "why web -o json")?)?;
+            ensure!(answer["missing"].as_array().is_none_or(Vec::is_empty), "{answer}");
+            cluster.ringbeat(&n1, is_old, "resource reload database")?;
         }
     }
     cluster.lab.down()

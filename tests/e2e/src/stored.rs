@@ -145,9 +145,19 @@ fn record(ctx: &Ctx, release: &str, sample: &Path) -> Result<()> {
     }
     if release >= "0.4.0" {
         let (author, reason) = ("root".to_owned(), "cluster stop --all".to_owned());
-        client(&n1)?.admin::<OperationReport>(&AdminAction::Begin { operation: Operation::StopCluster, author, reason })?;
+        client(&n1)?.admin::<OperationReport>(&AdminAction::Begin {
+            operation: Operation::StopCluster,
+            author,
+            reason,
+        })?;
     } else if release == "0.3.0" {
-        command(&["property", "set", "stop_all_resources=true", "--reason", "until the cluster starts again"])?;
+        command(&[
+            "property",
+            "set",
+            "stop_all_resources=true",
+            "--reason",
+            "until the cluster starts again",
+        ])?;
     }
     wait("the service stops", || Ok(release < "0.3.0" || runs_on(&n1, "web")?.is_empty()))?;
     quiet();

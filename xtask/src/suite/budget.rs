@@ -35,7 +35,7 @@ pub(super) const KERNEL: Phase = phase("kernel", 300);
 pub(super) const CLOCK: Phase = phase("clock", 700);
 
 pub(super) const BPF: Phase = phase("BPF objects", 200);
-pub(super) const BUILD_OLD: Phase = phase("build old", 1800);
+pub(super) const BUILD_OLD: Phase = phase("build old", 720);
 pub(super) const BUILD_RELEASE: Phase = phase("build release", 720);
 pub(super) const SWEEPS: Phase = phase("sweeps", 1650);
 pub(super) const E2E_RELEASE: Phase = phase("e2e release", 1500);

@@ -75,11 +75,6 @@ fn time_limit(runs: Option<u32>, duration: Option<Span>) -> Option<Duration> {
     duration.map(|duration| duration.0).or(runs.is_none().then_some(USUAL_DURATION))
 }
 
-/// A progress bar on the standard error, which indicatif hides unless that is a terminal.
-fn progress_bar(length: u64, unit: &str) -> ProgressBar {
-    styled_bar(length, &format!("{{wide_bar}} {{pos}}/{{len}} {unit}, {{eta}} left"))
-}
-
 fn styled_bar(length: u64, template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::new(length).with_style(style.progress_chars("=> ")).with_finish(ProgressFinish::AndClear)

@@ -18,7 +18,7 @@ use crate::{
     lab::program,
 };
 
-const PREVIOUS: &str = "../releases/0.4.0/ringbeatd";
+const PREVIOUS: &str = "../releases/0.5.0/ringbeatd";
 const WORSE_MAX: f64 = 1.2;
 
 type Figure = (&'static str, fn(&EngineResult) -> Option<f64>);
