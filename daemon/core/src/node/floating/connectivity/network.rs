@@ -300,6 +300,10 @@ impl ClientNetwork {
         if state == PortState::CutOffHolder && self.verdict == Verdict::Recovering {
             self.verdict = Verdict::Connected;
         }
+        // Nor does it wait for news of a router then, if it gets answers.
+        if state == PortState::CutOffHolder && self.any.has_answered && self.any.misses == 0 {
+            self.alone_ns = 0;
+        }
         // Hosted servers often have a subnet each. A peer's gateway then speaks against this node only if its own used to answer.
         if let Some(proof) =
             proof.filter(|it| self.targets.is_on_link(it.responder) || self.router.has_answered)
