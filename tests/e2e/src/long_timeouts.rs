@@ -34,7 +34,7 @@ fn start(ctx: &Ctx, count: u32, daemon_stall_ms: u32) -> Result<Lab> {
     ctx.running(spec)
 }
 
-/// The median of three outages, because a busy machine can lengthen one.
+/// The longest of three outages.
 fn outage_after(ctx: &Ctx, count: u32, signal: Signal) -> Result<Duration> {
     let lab = start(ctx, count, 20_000)?;
     let mut outages = Vec::new();
@@ -52,8 +52,7 @@ fn outage_after(ctx: &Ctx, count: u32, signal: Signal) -> Result<Duration> {
     }
     ctx.step(&format!("outages: {outages:?}"));
     lab.down()?;
-    outages.sort();
-    Ok(outages[1])
+    Ok(outages.into_iter().max().unwrap_or_default())
 }
 
 /// With regular heartbeats alone, the outages would spread over the interval of 400 ms.

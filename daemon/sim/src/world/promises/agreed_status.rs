@@ -43,11 +43,16 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
     let (first, before, first_desired) =
         world.upper.statuses.entry(place).or_insert_with(|| (slot, status.clone(), Arc::clone(desired)));
     // After a graceful restart, the uncommitted write of fail counts that has replaced a committed one stands in for it.
-    let has_other_failures = || first_desired.notes.memory.failures != desired.notes.memory.failures;
-    (*before != status
-        && !Exemption::LocalStatus
-            .excuses(shared(before, controller) == shared(&status, controller) || has_other_failures()))
-    .then(|| ("same_status", format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}")))
+    let failures = |desired: &Desired, instance: &Instance| {
+        desired.notes.memory.failures.get(&instance.node).and_then(|it| it.get(&instance.resource)).cloned()
+    };
+    let comparable = |status: &Status| {
+        let mut status = shared(status, controller);
+        status.instances.retain(|it| failures(first_desired, it) == failures(desired, it));
+        status
+    };
+    (*before != status && !Exemption::LocalStatus.excuses(comparable(before) == comparable(&status)))
+        .then(|| ("same_status", format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}")))
 }
 
 /// A loss of quorum is not a message, and the failure behind a standby expires by each node's clock. The failures of a fenced
