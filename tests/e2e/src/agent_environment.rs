@@ -9,7 +9,7 @@ use ringbeat_lab::{LabSpec, bench::failover::services::apply};
 use crate::{
     Ctx, PACKAGES, TIMEOUT, Test,
     support::{
-        expect::{all_up, wait},
+        expect::{all_up, logs, wait},
         resources::Agent,
         sheet::settled,
     },
@@ -67,7 +67,7 @@ fn environment(ctx: &mut Ctx) -> Result<()> {
         "INFO: proxy http://me:(hidden)@proxy",
         "INFO: resource one is running on: n1",
     ] {
-        wait(&format!("the log has {line:?}"), || Ok(fs::read_to_string(n1.log_path())?.contains(line)))?;
+        logs(&n1, line)?;
     }
     lab.down()
 }

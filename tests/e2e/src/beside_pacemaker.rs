@@ -10,7 +10,7 @@ use crate::{
     Broken, Ctx, PACKAGES, SWEEP, Skip, Test,
     support::{
         config_apply::command,
-        expect::{client, wait_for},
+        expect::{client, logs, wait_for},
     },
 };
 
@@ -150,7 +150,7 @@ fn supervision(ctx: &mut Ctx) -> Result<()> {
     shell(&node, &format!("kill -KILL {fourth}"))?;
     wait_for_pacemakerd(&node, &fourth)?;
     let line = "terminated by signal 9; the next start is after 2 s";
-    ensure!(fs::read_to_string(node.log_path())?.contains(line), "the log lacks {line:?}");
+    logs(&node, line)?;
     ensure!(slow_runs(&node)?, "the resource was stopped");
     lab.down()
 }
@@ -218,7 +218,7 @@ fn double_management(ctx: &mut Ctx) -> Result<()> {
         ["mine and Pacemaker's twin", "[[address]] and Pacemaker's ip both manage the address 10.78.0.100"]
     {
         wait_for_warning(&node, part, true)?;
-        ensure!(fs::read_to_string(node.log_path())?.contains(part), "the log lacks {part:?}");
+        logs(&node, part)?;
     }
     let doctor = shell(&node, "ringbeat doctor 2>&1 || true")?;
     let doctor = doctor.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -13,7 +13,7 @@ use ringbeat_lab::{COROSYNC_CONF, CorosyncSpec, Engine, Lab, LabSpec, Node, Star
 use crate::{
     ALL, Broken, Ctx, TIMEOUT, Test,
     support::{
-        expect::{status, wait},
+        expect::{logs, status, wait},
         process_groups::{GROUP, joined, members, message},
     },
 };
@@ -80,7 +80,7 @@ fn version_3(ctx: &mut Ctx) -> Result<()> {
     members(&mut two, 2)?;
     two.send(GROUP, b"hello")?;
     ensure!(message(&mut one)?.1 == b"hello", Broken("the message is corrupted".to_owned()));
-    ensure!(fs::read_to_string(n1.log_path())?.matches("totem.crypto_cipher").count() == 1);
+    ensure!(logs(&n1, "totem.crypto_cipher")?.matches("totem.crypto_cipher").count() == 1);
 
     ctx.step("the command works without a ringbeat.toml");
     succeeds(&n1, "ringbeat status", COROSYNC_CONF)?;

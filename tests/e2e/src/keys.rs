@@ -18,7 +18,7 @@ use ringbeat_lab::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::calm::
 use crate::{
     ALL, Broken, Ctx, Test,
     support::{
-        expect::{Ears, PATIENCE, all_up, client, quiet, status, wait},
+        expect::{Ears, PATIENCE, all_up, client, logs, quiet, status, wait},
         floating_ip::LONG,
         forge::{Forger, drops, grown, none_shut_out, packet, record, until},
     },
@@ -244,8 +244,8 @@ fn rolled_under_load(ctx: &Ctx, lab: &Lab) -> Result<()> {
         ensure!(said.warnings.is_empty(), "{name}: {:?}", said.warnings);
         let views = ears.of(name)?.told()?.iter().filter(|event| event.kind == "install").count();
         ensure!(views == 0, "{name} installed {views} views");
-        let log = fs::read_to_string(lab.node(name)?.log_path())?;
-        ensure!(log.contains("keys: uses") && !log.contains("0101010101"), "{name}: {log}");
+        let log = logs(&lab.node(name)?, "keys: uses")?;
+        ensure!(!log.contains("0101010101"), "{name}: {log}");
     }
     one_key(lab)?;
     ensure!(!n3.etc().join("authkey.former").exists() && !n3.etc().join("authkey.next").exists());

@@ -14,7 +14,7 @@ use crate::{
     ALL, Ctx, TIMEOUT, Test,
     support::{
         commands::shell,
-        expect::{Ears, PATIENCE, all_up, client, cluster, edge, wait},
+        expect::{Ears, PATIENCE, all_up, client, cluster, edge, logs, wait},
         floating_ip::{AWAY_MS, patient, whole},
         forge::record,
         node_config::configure,
@@ -109,7 +109,7 @@ fn obsolete_key(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, LabSpec { links: 1, cluster_extra, ..ctx.spec() })?;
     let n1 = lab.node("n1")?;
     is_probed(&lab)?;
-    ensure!(fs::read_to_string(n1.log_path())?.contains(WARNING), "the daemon does not warn");
+    logs(&n1, WARNING)?;
     let check = n1.output("ringbeat", &["config", "check"])?;
     ensure!(check.status.success() && String::from_utf8_lossy(&check.stderr).contains(WARNING), "{check:?}");
     let reload = client(&n1)?.reload(false)?;

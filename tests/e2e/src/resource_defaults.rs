@@ -10,7 +10,7 @@ use crate::{
     support::{
         commands::{command, output, prints, ringbeat, shell},
         config_apply,
-        expect::{all_up, wait},
+        expect::{all_up, logs, wait},
         resources::{Agent, LONG, runs_on},
         systemd::{self, write_unit},
     },
@@ -129,7 +129,7 @@ fn services(ctx: &mut Ctx) -> Result<()> {
         "seq 100000; echo FATAL: $LICENCE; exit 1",
     )?;
     prints(&n1, "mon -1", &["FATAL: made-up-5150"])?;
-    wait("the log has them", || Ok(fs::read_to_string(n1.log_path())?.contains("FATAL")))?;
+    logs(&n1, "FATAL")?;
     let report =
         output(&n1, "ringbeat report /run/report.tar.gz >/dev/null && tar -xzOf /run/report.tar.gz")?;
     ensure!(report.contains("FATAL: (hidden)") && !report.contains("made-up"), "{report}");

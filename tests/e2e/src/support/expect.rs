@@ -334,3 +334,10 @@ impl Ears {
 pub(crate) fn quiet() {
     thread::sleep(QUIET);
 }
+
+/// Waits until the daemon's log has a text, which another thread writes. Returns the whole log.
+pub(crate) fn logs(node: &Node<'_>, part: &str) -> Result<String> {
+    let read = || std::fs::read_to_string(node.log_path());
+    wait(&format!("the log of {} has {part:?}", node.name()), || Ok(read()?.contains(part)))?;
+    Ok(read()?)
+}
