@@ -18,7 +18,7 @@ use crate::{
         expect::{PATIENCE, all_up, client, quiet, status, wait, wait_for},
         floating_ip::{ADDRESS, AWAY_MS, holder, patient, whole},
         holder_watch::Watch,
-        resources::{LONG, double, is_at_rest, runs_on},
+        resources::{LONG, double, is_at_rest, report, runs_on},
     },
 };
 
@@ -112,7 +112,8 @@ impl OldCluster {
         all_up(&self.lab)?;
         whole(&self.lab)?;
         for node in self.lab.nodes() {
-            wait("everything runs", || Ok(is_at_rest(&node)? && runs_on(&node, "database")?.len() == 1))?;
+            wait("everything runs", || Ok(is_at_rest(&node)? && runs_on(&node, "database")?.len() == 1))
+                .with_context(|| format!("{}: {:?}", node.name(), report(&node)))?;
         }
         wait("the web server answers", || Ok(self.server()?.is_some()))
     }
@@ -216,8 +217,8 @@ fn absent_node(ctx: &mut Ctx) -> Result<()> {
     }
     apply(&n1, &text)?;
     lab.node("n3")?.stop(PATIENCE)?;
-    let is_settled = || Ok(is_at_rest(&n1)? && runs_on(&n1, &format!("ip-{MANY_ADDRESSES}"))? == ["n1"]);
-    wait_for(LONG, "all addresses run on n1", is_settled)?;
+    let is_settled = || Ok(report(&n1)?.0.standing == "idle" && runs_on(&n1, &format!("ip-{MANY_ADDRESSES}"))? == ["n1"]);
+    wait_for(2 * PATIENCE, "all addresses run on n1", is_settled)?;
     let server = cluster.server()?;
 
     for (name, other) in [("n1", "n2"), ("n2", "n1")] {
@@ -226,7 +227,7 @@ fn absent_node(ctx: &mut Ctx) -> Result<()> {
         let (node, other) = (lab.node(name)?, lab.node(other)?);
         let since = client(&other)?.stats()?.events_told;
         restart_gracefully(&node, &StartOptions::default())?;
-        wait_for(LONG, "nothing is left to do", is_settled)?;
+        wait_for(2 * PATIENCE, "nothing is left to do", is_settled)?;
         quiet();
         let events = client(&other)?.events(Some(since), None)?;
         let action =

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ALL, Broken, Ctx, Test,
     support::{
-        commands::{prints, ringbeat},
+        commands::ringbeat,
         expect::{PATIENCE, all_up, client, quiet, status, wait},
         resources::{LONG, runs_on},
     },
@@ -80,10 +80,10 @@ fn open(ctx: &mut Ctx, release: &str) -> Result<()> {
         lab.node(name)?.start(&StartOptions::default())?;
     }
     n1.wait_ready(PATIENCE)?;
-    if release == "0.3.0" {
-        // That release stopped a cluster by this property.
-        prints(&n1, "config show", &["stop_all_resources = true"])?;
+    if release >= "0.3.0" {
+        // The cluster was stopped, and would wait for n3.
         wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+        ensure!(runs_on(&n1, "web")?.is_empty(), "the stop is forgotten");
         ringbeat(&n1, "property unset stop_all_resources", 0)?;
     }
     wait("the service runs on the node that is not in standby", || Ok(runs_on(&n1, "web")? == ["n1"]))?;
@@ -91,7 +91,7 @@ fn open(ctx: &mut Ctx, release: &str) -> Result<()> {
     let nodes = ringbeat(&n1, "node", 0)?;
     ensure!(nodes.contains("standby"), "the standby of n2 is forgotten: {nodes}");
     ensure!(release < "0.3.0" || nodes.contains("offline"), "the shutdown of n3 is forgotten: {nodes}");
-    let events = ringbeat(&n1, "events -n 1000 -o json", 0)?;
+    let events = ringbeat(&n1, "events --all -o json", 0)?;
     let lost = facts.starts_ns.iter().find(|stamp_ns| !events.contains(&stamp_ns.to_string()));
     ensure!(lost.is_none(), "the event log has lost {lost:?}");
 
