@@ -242,7 +242,8 @@ fn double_management(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("a change that would overlap is refused, unless the resource is unmanaged");
     let refused = || {
-        let (code, told) = command(&node, &dummy("pacemaker:Dummy", "/run/slow.state", ""), &[])?;
+        let (code, told) =
+            command(&node, &dummy("pacemaker:Dummy", "/run/slow.state", "is_managed = true"), &[])?;
         let part = "mine and Pacemaker's slow both manage pacemaker:Dummy with the same state";
         ensure!(code != 0 && told.contains(part), "{code}: {told}");
         Ok(())

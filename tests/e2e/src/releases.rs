@@ -217,7 +217,8 @@ fn absent_node(ctx: &mut Ctx) -> Result<()> {
     }
     apply(&n1, &text)?;
     lab.node("n3")?.stop(PATIENCE)?;
-    let is_settled = || Ok(report(&n1)?.0.standing == "idle" && runs_on(&n1, &format!("ip-{MANY_ADDRESSES}"))? == ["n1"]);
+    let is_settled =
+        || Ok(report(&n1)?.0.standing == "idle" && runs_on(&n1, &format!("ip-{MANY_ADDRESSES}"))? == ["n1"]);
     wait_for(2 * PATIENCE, "all addresses run on n1", is_settled)?;
     let server = cluster.server()?;
 

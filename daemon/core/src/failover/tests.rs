@@ -221,6 +221,11 @@ impl Cluster {
         begun.map(|(slot, task, _)| (slot, task)).collect()
     }
 
+    /// What has no answer yet, without monitors.
+    fn pending(&self) -> Vec<(u8, Act)> {
+        self.acts.iter().filter(|(_, act)| !matches!(act.task, Task::Monitor(_))).cloned().collect()
+    }
+
     fn coordinator(&self) -> &Failover {
         self.machines.iter().flatten().next().expect("there is one")
     }
@@ -447,7 +452,7 @@ fn it_moves_alive_and_is_cleared_away_if_that_breaks_off() {
     };
     let mut cluster = Cluster::new(3, &alive);
     move_away(&mut cluster);
-    assert_eq!(cluster.acts[0].1.target, Some(1));
+    assert_eq!(cluster.pending()[0].1.target, Some(1));
     assert_eq!(cluster.tasks(), [(0, Task::MigrateTo), (1, Task::MigrateFrom), (0, Task::Stop)]);
     let mut cluster = Cluster::new(3, &alive);
     move_away(&mut cluster);

@@ -85,6 +85,7 @@ mod tests {
         let mut desired: Desired = toml::from_str(&format!(
             "resource = [{{ name = 'fs', kind = 'ocf', agent = 'a:b' }}, {{ name = 'db', kind = 'ocf', agent = 'a:b' }}]
              group = [{{ name = 'store', members = ['fs', 'db'] }}]
+             defaults.default_monitor = false
              {more}"
         ))
         .expect("a configuration");

@@ -15,11 +15,15 @@ const COMMANDS: &[[&str; 3]] = &[
     ["device", "stonith update $1 does=$2 --force", "stonith set $1 does=$2"],
     ["fence", "stonith fence $1 --off", "fence $1 --off --yes --reason test --wait=30s"],
     ["confirm", "stonith confirm $1 --force", "fence $1 --confirm --yes --reason test"],
-    ["add", "resource create $1 ocf:twin:Service", "resource add $1 ocf:twin:Service"],
+    [
+        "add",
+        "resource create $1 ocf:twin:Service",
+        "resource add $1 ocf:twin:Service --op monitor:interval=1s",
+    ],
     [
         "append",
         "resource create $1 ocf:twin:Service --group $2",
-        "resource add $1 ocf:twin:Service --group $2",
+        "resource add $1 ocf:twin:Service --op monitor:interval=1s --group $2",
     ],
     ["remove", "resource delete $1", "resource remove $1 --recursive --wait=15s"],
     ["set", "resource update $*", "resource set $*"],

@@ -94,7 +94,8 @@ fn of_nodes_that_are_all_to_be_ended_one_is() {
         cluster.feed(slot, Input::Desired { version, value: value.clone() });
     }
     cluster.turn();
-    let acts = std::mem::take(&mut cluster.acts);
+    let acts = cluster.pending();
+    cluster.acts.clear();
     assert_eq!(
         acts.iter().map(|(slot, act)| (*slot, act.task)).collect::<Vec<_>>(),
         [(0, Task::Stop), (1, Task::Stop)]

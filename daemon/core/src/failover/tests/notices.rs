@@ -29,7 +29,7 @@ fn agents_are_told_what_happens_to_their_clone() {
         cluster.feed(slot, Input::Attribute { name, value });
     }
     cluster.turn();
-    let (slot, act) = cluster.acts.first().expect("there is one").clone();
+    let (slot, act) = cluster.pending().remove(0);
     assert_eq!((slot, act.task), (0, Task::NotifyBefore(crate::policy::desired::Action::Promote)));
     let expected = [
         ("clone", "0"),

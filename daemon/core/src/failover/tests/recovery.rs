@@ -46,7 +46,7 @@ fn a_stop_is_not_tried_for_ever() {
         cluster.turn();
         cluster.answer(Task::Stop, Ended::Failed);
         cluster.answer(Task::Stop, Ended::Failed);
-        assert!(cluster.acts.is_empty() && cluster.fences.is_empty(), "{on_fail}: {:?}", cluster.acts);
+        assert!(cluster.pending().is_empty() && cluster.fences.is_empty(), "{on_fail}: {:?}", cluster.acts);
     }
 }
 

@@ -30,8 +30,8 @@ fn apply(cluster: &mut Cluster, parts: &[&str]) {
 /// All nodes are probed before any other action, and one has the resource. Returns what follows.
 fn found_on(cluster: &mut Cluster, holder: u8) -> Vec<(u8, Task)> {
     for _ in 0..3 {
-        assert!(cluster.acts.iter().all(|it| it.1.task == Probe), "{:?}", cluster.begun);
-        cluster.answer(Probe, if cluster.acts[0].0 == holder { Ended::Well } else { Ended::Stopped });
+        assert!(cluster.pending().iter().all(|it| it.1.task == Probe), "{:?}", cluster.begun);
+        cluster.answer(Probe, if cluster.pending()[0].0 == holder { Ended::Well } else { Ended::Stopped });
     }
     cluster.tasks()
 }

@@ -161,7 +161,7 @@ fn without_a_majority_nothing_is_started_that_needs_a_lease() {
     cluster.feed(1, Input::Fenced { slot: 0, began: None, is_dead: true, reason: String::new() });
     cluster.turn();
     assert_eq!(cluster.run().last(), Some(&(1, Task::Start, "db".to_string())));
-    assert!(cluster.acts.is_empty(), "nothing waits for a lease: {:?}", cluster.acts);
+    assert!(cluster.pending().is_empty(), "nothing waits for a lease: {:?}", cluster.acts);
     let plan = cluster.coordinator().plan().expect("there is one");
     assert!(plan.is_idle());
     let reason = &plan.of("vip").next().expect("there is one").reason;
