@@ -27,6 +27,7 @@ pub(super) enum Intended {
     AddressNeedsDaemon,
     HeldPrimary,
     SurplusInstance,
+    RestartInPlace,
 }
 
 /// The intended differences that account for all in which two outcomes differ; none if something is left.
@@ -151,6 +152,13 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
         && (faults.iter().any(|it| it.0 == name) || value == "config=good")
     {
         return Some(Intended::ChangedParameters);
+    }
+    if let ["restart", name, ..] = history.action[..]
+        && explains(name)
+        && !ours.failed
+        && ours.has_same_state(&Outcome { fenced: BTreeSet::new(), ..history.before.clone() })
+    {
+        return Some(Intended::RestartInPlace);
     }
     if has_second_primary_beside_held(history, theirs, ours) {
         return Some(Intended::HeldPrimary);
