@@ -203,7 +203,11 @@ impl World {
         self.busy_for(0);
         self.observe();
         for (at_ns, event) in std::mem::take(&mut self.parked) {
-            self.after(MS - (self.now_ns - at_ns) % MS, event);
+            // A NIC's queue keeps its order. A grant that came after the proof of a missed pause would renew the lease.
+            let is_queued: bool = self.upper.story.misses_pauses && matches!(event, Event::Frame { .. });
+            let wait_ns: u64 =
+                if is_queued { MS - (self.now_ns - at_ns) / 10_000 } else { MS - (self.now_ns - at_ns) % MS };
+            self.after(wait_ns, event);
         }
         for slot in 0..self.plan.nodes {
             self.look_at_gates(slot);
