@@ -119,8 +119,11 @@ pub(crate) fn restart(mut cluster: Cluster<'_>, case: &RestartOptions) -> Result
         // The planner's own reasons would name constraints that only the operation has.
         outlook.steps.iter_mut().for_each(|step| "restart".clone_into(&mut step.reason));
         preview.set_outlook(outlook, &desired);
+        // A rival that runs only while the resource is stopped need not come back.
+        let runs =
+            |name: &String| status.instances.iter().any(|it| it.resource == *name && it.role.is_active());
+        change.about.extend(preview.affected().filter(runs));
     }
-    change.about.extend(preview.affected());
     let operation = match node.clone() {
         Some(node) => Operation::RestartInstance { name: name.to_owned(), node },
         None => Operation::RestartResource { name: name.to_owned() },
