@@ -1,7 +1,7 @@
 //! Plans `resource move`: where to, and whether the resource would stay there without a constraint.
 
 use ringbeat_core::policy::desired::{Desired, Location, Role};
-use ringbeat_core::policy::plan;
+use ringbeat_core::policy::exclusions;
 use ringbeat_core::policy::scene::settle;
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::Status;
@@ -65,11 +65,26 @@ impl MovePlanner<'_> {
         Some(Score::new(enough))
     }
 
-    /// Why it runs where it does, or nowhere, even with a constraint for this node.
+    /// What keeps it from this node, even with a constraint for it.
     pub fn obstacle(&self, node: &str) -> String {
-        let planned = plan(&self.with([(node, Score::INFINITY)]), self.status);
+        let mut desired: Desired = self.with([(node, Score::INFINITY)]);
         let names = self.desired.primitives_of(self.name);
-        names.iter().find_map(|name| Some(planned.of(name).next()?.reason.clone())).unwrap_or_default()
+        // With no other node left, the planner names what keeps it from this one.
+        let others = self.status.nodes.iter().filter(|other| other.name != node);
+        desired.locations.extend(others.map(|other| self.location(&other.name, Score::MINUS_INFINITY)));
+        let mut excluded =
+            exclusions(&desired, self.status).into_iter().filter(|(name, _)| names.contains(name));
+        if let Some((_, cause)) = excluded.find_map(|(_, causes)| causes.into_iter().find(|it| it.0 == node))
+        {
+            return cause;
+        }
+        if self.promoted { "it cannot be promoted there" } else { "it cannot run there" }.to_owned()
+    }
+
+    /// Whether it runs nowhere, and would not start by itself.
+    pub fn is_stopped(&self) -> bool {
+        let whole = Self { promoted: false, ..*self };
+        whole.nodes(self.status).is_empty() && whole.nodes(&self.settled([])).is_empty()
     }
 
     /// Agents give their highest score to whichever instance is promoted.
@@ -94,15 +109,19 @@ impl MovePlanner<'_> {
 
     fn with<'n>(&self, scores: impl IntoIterator<Item = (&'n str, Score)>) -> Desired {
         let mut desired = self.desired.clone();
-        desired.locations.extend(scores.into_iter().map(|(node, score)| Location {
+        desired.locations.extend(scores.into_iter().map(|(node, score)| self.location(node, score)));
+        desired
+    }
+
+    fn location(&self, node: &str, score: Score) -> Location {
+        Location {
             name: format!("move-{}", self.name),
             resource: self.name.to_owned(),
             node: Some(node.to_owned()),
             score: Some(score),
             role: self.promoted.then_some(Role::Promoted),
             ..Location::default()
-        }));
-        desired
+        }
     }
 }
 
@@ -134,6 +153,8 @@ mod tests {
             assert_eq!(planner.best_target().as_deref(), Some("n3"));
             assert!(planner.can_reach("n3") && !planner.can_reach("n2"));
             assert_eq!(planner.needed_score("n3"), needed, "{more}");
+            assert!(planner.obstacle("n2").contains("standby"), "{}", planner.obstacle("n2"));
+            assert!(!planner.is_stopped());
         }
     }
 }

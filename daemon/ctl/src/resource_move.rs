@@ -62,8 +62,8 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &MoveOptions) -> Result<Exit, F
     let promoted: bool = options.promoted || named.is_none() && clone.is_some_and(|clone| clone.promotable);
     marks::forget_move(&mut desired, name, named.as_deref());
     let planner = MovePlanner { desired: &desired, status, name, promoted };
-    // In a trial nothing moves, so only a constraint can say where the resource belongs.
-    if let Some(node) = named.as_deref().filter(|_| desired.is_trial()) {
+    // Where nothing moves now, only a constraint can say where the resource belongs.
+    if let Some(node) = named.as_deref().filter(|_| desired.is_trial() || planner.is_stopped()) {
         return pin(cluster, options, (node, promoted), Score::INFINITY);
     }
     let Some(node) = named.or_else(|| planner.best_target()) else {

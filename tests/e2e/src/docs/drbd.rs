@@ -100,7 +100,9 @@ pub(super) fn handler(ctx: &mut Ctx) -> Result<()> {
     let (good, stale) = if codes[0] == Some(PEER_FENCED) { (&n1, &n2) } else { (&n2, &n1) };
 
     ctx.step("the ban outweighs a move, and outlasts its clearing");
-    ringbeat(good, &["resource", "move", "mirror", stale.name(), "--promoted"])?;
+    let refusal = ringbeat(good, &["resource", "move", "mirror", stale.name(), "--promoted"]);
+    ensure!(format!("{refusal:?}").contains("cannot be promoted there"), "{refusal:?}");
+    ringbeat(good, &["resource", "move", "mirror", stale.name(), "--promoted", "--keep"])?;
     wait("the node with the good disk is promoted", || Ok(promoted(&lab, good.name(), 2)? == good.name()))?;
     ringbeat(good, &["resource", "clear", "mirror"])?;
     expect(good, FENCE, "Consistent/DUnknown", PEER_FENCED, true)?;
