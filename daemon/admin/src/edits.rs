@@ -48,7 +48,7 @@ pub struct Fresh<'a> {
 }
 
 /// Adds a resource.
-pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
+pub fn add(draft: &mut Draft, defaults: &Meta, fresh: Fresh<'_>) -> Result<(), EditError> {
     let (kind, agent) =
         fresh.agent.split_once(':').map_or((fresh.agent, None), |(kind, agent)| (kind, Some(agent)));
     let kind = &*kind.to_ascii_lowercase();
@@ -68,6 +68,10 @@ pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
     values.extend(agent.map(|agent| ("agent", Value::from(agent))));
     draft.add("resource", values);
     let entry = owner(draft, fresh.name)?;
+    // An import turns the default off for the resources that it brings. A new one would lie dead under "OK".
+    if defaults.default_monitor == Some(false) {
+        set(entry, &["meta", "default_monitor"], true.into());
+    }
     if !fresh.command.is_empty() {
         let command: Array = fresh.command.iter().map(String::as_str).collect();
         set(entry, &["parameters", "command"], command.into());
@@ -422,7 +426,7 @@ then = "web"
                     is_cloned: false,
                     is_disabled: true,
                 };
-                add(draft, fresh)
+                add(draft, &Meta::default(), fresh)
             }),
             ("add a clone", |draft, _| {
                 let fresh = Fresh {
@@ -435,7 +439,7 @@ then = "web"
                     is_cloned: true,
                     is_disabled: false,
                 };
-                add(draft, fresh)
+                add(draft, &Meta::default(), fresh)
             }),
             ("remove web-after-db", |draft, ground| remove_constraint(draft, ground, "web-after-db")),
         ];

@@ -316,7 +316,7 @@ fn add(cluster: Cluster<'_>, case: &AddCase) -> Result<Exit, Failure> {
     };
     let words = format!("resource add {} {}", case.name, case.agent);
     Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }
-        .edit(|draft, _| edits::add(draft, fresh))
+        .edit(|draft, ground| edits::add(draft, &ground.desired.defaults, fresh))
 }
 
 fn set(cluster: Cluster<'_>, case: &SetCase) -> Result<Exit, Failure> {
