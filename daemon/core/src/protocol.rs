@@ -12,6 +12,8 @@
 
 /// The first version in which a move is an administrative operation.
 pub const MOVES: u8 = 9;
+/// The first version in which a resource without options is watched, retried and left in place.
+pub const NEW_DEFAULTS: u8 = 9;
 
 /// A span of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,6 +29,7 @@ use crate::policy::desired::{
     Desired, NoQuorumPolicy, OperationKind, OperationPhase, StoredOperation, known_operations,
 };
 use crate::policy::signal::SignalChange;
+use crate::protocol;
 use crate::state::{Standing, StoreCondition};
 
 const MS: u64 = 1_000_000;
@@ -98,6 +99,8 @@ pub struct AdminMachine {
     configured: Option<Arc<Desired>>,
     /// The operations that the planner's configuration follows: see [`overlay_id`].
     overlaid: Vec<(u64, bool)>,
+    /// A member plans with the defaults of release 0.5.0, so all do. Otherwise the members would never agree that no work is left.
+    has_former_defaults: bool,
     /// It lasts until the phase changes or the peer joins. The next daemon decides anew.
     migration_override: Option<MigrationOverride>,
     start: ClusterStart,
@@ -195,6 +198,9 @@ impl AdminMachine {
         } else {
             super::migration::in_force(configured, self.migration_override)
         };
+        if self.has_former_defaults {
+            Arc::make_mut(&mut desired).set_pacemaker_defaults();
+        }
         for operation in self.overlaying() {
             operation.overlay(Arc::make_mut(&mut desired));
         }
@@ -437,7 +443,12 @@ impl AdminMachine {
             self.journal.enact(!matches!(facts.store.standing, Standing::Short(_)), facts.now_ns);
         }
         self.overruled.cancel(&mut self.journal);
-        let is_current: bool = self.overlaying().map(overlay_id).eq(self.overlaid.iter().copied());
+        let had_former_defaults: bool = self.has_former_defaults;
+        if facts.members != 0 {
+            self.has_former_defaults = facts.protocol < protocol::NEW_DEFAULTS;
+        }
+        let is_current: bool = self.has_former_defaults == had_former_defaults
+            && self.overlaying().map(overlay_id).eq(self.overlaid.iter().copied());
         let configured = self.configured.clone().filter(|_| !is_current)?;
         Some(self.overlay(&configured))
     }
