@@ -191,6 +191,23 @@ mod tests {
     }
 
     #[test]
+    fn the_sample_of_release_0_5_0_opens_whole() {
+        let mut sample: serde_json::Value =
+            serde_json::from_str(include_str!("../../../tests/stored/0.5.0-control.restart")).unwrap();
+        sample["graceful"]["until_ns"] = u64::MAX.into();
+        let folder = tempfile::tempdir().unwrap();
+        let control = folder.path().join("control");
+        std::fs::write(RuntimeFile::Restart.beside(&control), sample.to_string()).unwrap();
+        let (_, state, _) = RestartFiles::take(&control, sample["graceful"]["incarnation"].as_u64().unwrap());
+        assert!(state.running.is_active && state.is_holder);
+        assert_eq!(state.committed.map(|place| place.index), Some(3));
+        let failover = serde_json::to_value(state.failover).unwrap();
+        for key in ["report", "members", "had_quorum"] {
+            assert_eq!(failover[key], sample["graceful"]["failover"][key], "{key}");
+        }
+    }
+
+    #[test]
     fn the_state_of_a_graceful_restart_expires_with_it() {
         let folder = tempfile::tempdir().unwrap();
         let take = || RestartFiles::take(&folder.path().join("control"), 7);
