@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::admin::{AdminAction, Operation, OperationReport};
 use ringbeat_control::{
-    DetailedLinkReport, DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, PeerReport,
+    DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport,
     QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status,
     TestReport, code, encode,
 };
@@ -54,7 +54,7 @@ pub enum Reply {
     /// To `status`.
     Status(Box<Status>),
     /// To `link`.
-    Links(Vec<DetailedLinkReport>),
+    Links(Vec<LinkReport>),
     /// To `peers`, with the names of those that have shut down and still count as heard.
     Peers(Vec<PeerReport>, Vec<String>),
     /// To `stats`.
@@ -269,15 +269,6 @@ fn is_in_group(socket: &UnixStream, gid: u32) -> bool {
         || peer_groups(socket.as_fd()).is_ok_and(|groups| groups.contains(&gid))
 }
 
-/// One JSON object. The client library reads it as two types, because a new field would break callers of the first.
-#[derive(serde::Serialize)]
-struct FailoverAnswer {
-    #[serde(flatten)]
-    report: ringbeat_control::DetailedFailoverReport,
-    #[serde(flatten)]
-    builds: ringbeat_control::BuildReport,
-}
-
 async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionSlot) -> io::Result<()> {
     let mut lines = RequestLines::new();
     let mut chunk = vec![0; 8192];
@@ -369,14 +360,9 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
                     }
                     write(stream, &Response::from(answer)).await?;
                 }
-                Ok(Request::Failover) => {
-                    let (report, builds) =
-                        tokio::join!(door.failover.ask(Request::Failover), door.failover.builds());
-                    write(stream, &Response::from(report.map(|report| FailoverAnswer { report, builds })))
-                        .await?;
-                }
                 Ok(
-                    request @ (Request::Cleanup { .. }
+                    request @ (Request::Failover
+                    | Request::Cleanup { .. }
                     | Request::Fence { .. }
                     | Request::TurnOn { .. }
                     | Request::SetAttribute { .. }),

@@ -11,9 +11,7 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::admin::{AdminAction, OperationReport};
-use ringbeat_control::{
-    BuildReport, DetailedFailoverReport, ErrorReply, Event, InspectionReport, Request, code,
-};
+use ringbeat_control::{ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, MemberRequest, Question};
 use ringbeat_core::node::admin::migration::{EngineState, LocalStep};
@@ -163,9 +161,7 @@ pub enum FailoverMessage {
     /// A graceful restart is announced until this time, in ns.
     HandOver(u64),
     /// A request of the control socket.
-    Asked { request: Request, reply: Reply<DetailedFailoverReport> },
-    /// The control socket asks for the build of each member.
-    Builds(oneshot::Sender<BuildReport>),
+    Asked { request: Request, reply: Reply<FailoverReport> },
     /// The snapshot publisher asks for a copy of the current state.
     Sample(oneshot::Sender<FailoverSample>),
     /// Begins, checks or reports an operation.
@@ -209,13 +205,8 @@ impl FailoverDoor {
     }
 
     /// Asks, and waits for the answer.
-    pub async fn ask(&self, request: Request) -> Result<DetailedFailoverReport, ErrorReply> {
+    pub async fn ask(&self, request: Request) -> Result<FailoverReport, ErrorReply> {
         self.call(|reply| FailoverMessage::Asked { request, reply }).await.unwrap_or_else(stopping)
-    }
-
-    /// The build of each member; empty if the daemon is stopping.
-    pub async fn builds(&self) -> BuildReport {
-        self.call(FailoverMessage::Builds).await.unwrap_or_default()
     }
 
     /// A copy of the current state; none if the daemon is stopping.

@@ -5,8 +5,8 @@ pub mod validation;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringbeat_adapters::operations::standing_name;
-use ringbeat_control::{ChangeReport, Committed, ErrorReply, StateReport, code};
+use ringbeat_adapters::operations::store_state;
+use ringbeat_control::{ChangeReport, Committed, ErrorReply, StateReport, StoreState, code};
 use ringbeat_core::policy::desired::Notes;
 use ringbeat_core::state::{Change, Entry, History, OWN_AUTHOR, Outcome, Place, Short, Standing};
 use tokio::time::Instant;
@@ -58,7 +58,7 @@ fn describe(now: &StateNow, entry: Option<&Entry>) -> StateReport {
     let is_told =
         |entry: &&Arc<Entry>| now.committed.as_ref().is_none_or(|last| entry.version <= last.version);
     StateReport {
-        standing: standing.to_owned(),
+        standing,
         hint: hint.map(str::to_owned),
         version: entry.map(|entry| version(text_version(&now.history, entry.version))),
         written: now.committed.as_ref().map(|entry| version(entry.version)),
@@ -158,7 +158,7 @@ async fn await_majority(door: &StateDoor, deadline: Instant) -> Result<(), Strin
             return Ok(());
         }
         if Instant::now() >= deadline {
-            let (name, hint): (&str, Option<&str>) = standing(present);
+            let (name, hint) = standing(present);
             let hint: &str = hint.unwrap_or("`ringbeat mon -1` shows the missing nodes.");
             return Err(format!(
                 "no quorum for changes, so nothing was changed: a majority of the nodes must store it ({name}). {hint}"
@@ -197,9 +197,9 @@ fn change(entry: &Entry) -> ChangeReport {
     }
 }
 
-const fn standing(standing: Standing) -> (&'static str, Option<&'static str>) {
+const fn standing(standing: Standing) -> (StoreState, Option<&'static str>) {
     let hint = match standing {
-        Standing::Apart | Standing::Merging | Standing::Settled => return (standing_name(standing), None),
+        Standing::Apart | Standing::Merging | Standing::Settled => return (store_state(standing), None),
         Standing::Founding => "Waiting for a voter to persist the cluster configuration.",
         Standing::Short(Short::Votes) => {
             "More nodes with an up-to-date configuration store must be online; at the first start, and \
@@ -220,7 +220,7 @@ const fn standing(standing: Standing) -> (&'static str, Option<&'static str>) {
         }
         Standing::Short(Short::Unreadable) => "The members run incompatible versions: upgrade this node.",
     };
-    (standing_name(standing), Some(hint))
+    (store_state(standing), Some(hint))
 }
 
 #[cfg(test)]
@@ -247,7 +247,7 @@ mod tests {
         let report = super::report(&now, None).expect("there is one");
         assert_eq!((report.version.as_deref(), report.value.as_deref()), (Some("7.1.2"), Some("a = 1")));
         assert_eq!((report.changes[0].author.as_str(), report.changes[0].node), ("ann", 1));
-        assert_eq!((report.standing.as_str(), report.hint), ("settled", None));
+        assert_eq!((report.standing.name(), report.hint), ("settled", None));
         assert!(super::report(&now, Some("7.1.2")).is_ok() && super::report(&now, Some("7.1.3")).is_err());
     }
 

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use ringbeat_agents::Tree;
-use ringbeat_control::{Client, Status};
+use ringbeat_control::{Client, Status, StoreState};
 use ringbeatd::exit::Exit;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -107,7 +107,7 @@ impl Daemon {
                 std::thread::sleep(Duration::from_millis(20));
             }
         };
-        until("a state that can be changed", &|| state(self).standing == "settled");
+        until("a state that can be changed", &|| state(self).standing == StoreState::Settled);
         for change in 0..CHANGES {
             let mut client = self.client().expect("it answers");
             let told = client.propose(last.as_deref(), "test", "", &services(change)).expect("committed");
@@ -308,7 +308,7 @@ fn two_clusters_share_an_interface() {
     let of_first = start(&first);
     let of_second = start(&second);
     for daemon in [&of_first[1], &of_second[1]] {
-        let link = daemon.client().expect("it answers").detailed_links().expect("a link").remove(0);
+        let link = daemon.client().expect("it answers").link().expect("a link").remove(0);
         assert_ne!(link.datapath.hook.name(), "socket", "{}", link.choice());
     }
     // Whatever two daemons could take from one another is refused to the second.

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ringbeat_admin::readiness::{HostFaults, NetworkFaults, ServiceRestarts};
+use ringbeat_admin::readiness::{HostFaults, NetworkFaults};
 use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_agents::{Agent, Code, Order, Outcome, Report};
 use ringbeat_common::view::View;
-use ringbeat_control::{BuildReport, Event, FailedAction, FenceDeviceReport, NodeBuild};
+use ringbeat_control::{Event, FailedAction, FenceDeviceReport, NodeBuild, ServiceRestarts};
 use ringbeat_core::failover::inspection::{health_message, health_report};
 use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::mutation::Mutation;
@@ -309,14 +309,10 @@ impl Health {
     }
 
     /// The build of each member.
-    pub fn builds(&self, controller: &Controller) -> BuildReport {
+    pub fn builds(&self, controller: &Controller) -> BTreeMap<String, NodeBuild> {
         let current = self.builds.iter().filter(|(_, (view, _))| *view == controller.view());
-        let mut report = BuildReport::default();
-        report
-            .builds
-            .extend(current.map(|(slot, (_, build))| (controller.nodes().name(*slot), build.clone())));
-        report.builds.extend(self.build.clone().map(|build| (controller.nodes().own_name(), build)));
-        report
+        let peers = current.map(|(slot, (_, build))| (controller.nodes().name(*slot), build.clone()));
+        peers.chain(self.build.clone().map(|build| (controller.nodes().own_name(), build))).collect()
     }
 
     /// Takes what a service's supervisor reports.

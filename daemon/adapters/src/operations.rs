@@ -2,12 +2,11 @@
 
 use ringbeat_admin::outlook::short_list as list;
 use ringbeat_admin::readiness::configuration_digest;
-use ringbeat_admin::states::StoreState;
 use ringbeat_admin::validate;
 use ringbeat_control::admin::{
     AdminAction, Operation, OperationCause as Cause, OperationKind, OperationReport, OperationState,
 };
-use ringbeat_control::{ErrorReply, code};
+use ringbeat_control::{ErrorReply, StoreState, code};
 use ringbeat_core::limits::STATE_TEXT_MAX;
 use ringbeat_core::node::admin::{
     AdminOperation, AdminProgress, AdminRequest, FailureReason, HostAction, HostStep, OperationName,
@@ -308,7 +307,7 @@ fn refusal(reason: RefusalReason) -> Wording {
         RefusalReason::NotNeeded(standing) => (
             Cause::NotNeeded,
             0,
-            &format!("the cluster has not lost its majority (its state is \"{}\")", standing_name(standing)),
+            &format!("the cluster has not lost its majority (its state is \"{}\")", store_state(standing)),
             "see `ringbeat status`; to declare one node off, use `ringbeat fence NODE --confirm`",
         ),
         RefusalReason::HasMajority => (
@@ -381,9 +380,9 @@ fn failure(reason: FailureReason) -> Wording {
     Wording(cause, 0, text.to_owned(), step)
 }
 
-/// The released word for the state of the store.
-pub const fn standing_name(standing: Standing) -> &'static str {
-    let state: StoreState = match standing {
+/// The state of the store, for reports.
+pub const fn store_state(standing: Standing) -> StoreState {
+    match standing {
         Standing::Apart => StoreState::Apart,
         Standing::Merging => StoreState::Merging,
         Standing::Founding => StoreState::Founding,
@@ -393,8 +392,7 @@ pub const fn standing_name(standing: Standing) -> &'static str {
         Standing::Short(Short::Strangers) => StoreState::Strangers,
         Standing::Short(Short::Late) => StoreState::Late,
         Standing::Short(Short::Unreadable) => StoreState::Unreadable,
-    };
-    state.name()
+    }
 }
 
 /// Why there can be no graceful restart.

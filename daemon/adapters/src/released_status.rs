@@ -2,7 +2,7 @@
 //!
 //! The command of release 0.5.0 refuses a status with a field that it does not know, so later fields travel only in the details.
 
-use ringbeat_control::{DetailedFailoverReport, ErrorScope, InstanceDetails, NodeDetails};
+use ringbeat_control::{ErrorScope, FailoverReport, InstanceDetails, NodeDetails};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::status::{HardError, Instance, NodeStatus};
 
@@ -10,7 +10,7 @@ use ringbeat_core::policy::status::{HardError, Instance, NodeStatus};
 ///
 /// # Errors
 /// If a number exceeds the range of TOML.
-pub fn write(mut status: Status, answer: &mut DetailedFailoverReport) -> Result<(), toml::ser::Error> {
+pub fn write(mut status: Status, answer: &mut FailoverReport) -> Result<(), toml::ser::Error> {
     answer.status_details.nodes = status.nodes.iter().filter_map(node_details).collect();
     answer.status_details.instances = status.instances.iter().filter_map(instance_details).collect();
     for node in &mut status.nodes {
@@ -19,7 +19,7 @@ pub fn write(mut status: Status, answer: &mut DetailedFailoverReport) -> Result<
     for instance in &mut status.instances {
         instance.superseded = false;
     }
-    answer.report.status = Some(toml::to_string(&status)?);
+    answer.status = Some(toml::to_string(&status)?);
     Ok(())
 }
 
@@ -27,8 +27,8 @@ pub fn write(mut status: Status, answer: &mut DetailedFailoverReport) -> Result<
 ///
 /// # Errors
 /// If the text is no status.
-pub fn read(answer: &DetailedFailoverReport) -> Result<Option<Status>, toml::de::Error> {
-    let Some(text) = &answer.report.status else { return Ok(None) };
+pub fn read(answer: &FailoverReport) -> Result<Option<Status>, toml::de::Error> {
+    let Some(text) = &answer.status else { return Ok(None) };
     let mut status: Status = toml::from_str(text)?;
     for node in &mut status.nodes {
         if let Some(it) = answer.status_details.nodes.iter().find(|it| it.name == node.name) {
@@ -90,9 +90,9 @@ mod tests {
              instance = [{ resource = 'a', node = 'n1', hard_error = 'node', superseded = true }]",
         )
         .unwrap();
-        let mut answer = DetailedFailoverReport::default();
+        let mut answer = FailoverReport::default();
         write(status.clone(), &mut answer).unwrap();
-        let text = answer.report.status.as_deref().unwrap();
+        let text = answer.status.as_deref().unwrap();
         assert!(LATER_KEYS.iter().flat_map(|keys| keys.split(' ')).all(|key| !text.contains(key)), "{text}");
         assert_eq!(read(&answer).unwrap().unwrap().nodes, status.nodes);
     }

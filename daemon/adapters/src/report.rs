@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use ringbeat_admin::overview::{has_pending_claim, is_idle};
 use ringbeat_admin::readiness::StandbyFacts;
-use ringbeat_admin::states::{FailoverPhase, FencingOutcome};
 use ringbeat_control::admin::OperationReport;
-use ringbeat_control::{ActReport, DetailedFailoverReport, ErrorReply, FailoverReport, FencingReport, code};
+use ringbeat_control::{
+    ActReport, ErrorReply, FailoverPhase, FailoverReport, FencingOutcome, FencingReport, code,
+};
 use ringbeat_core::node::controller::{Controller, DeviceReport};
 use ringbeat_core::policy::desired::{Desired, Fencing};
 use ringbeat_core::policy::signal::NodeSignal;
@@ -58,7 +59,7 @@ impl Reporter<'_> {
             node: self.controller.nodes().name(slot),
             by: self.controller.nodes().name(by),
             reason: why.to_owned(),
-            outcome: FencingOutcome::Pending.to_string(),
+            outcome: FencingOutcome::Pending,
             ..FencingReport::default()
         });
         others.chain(self.controller.devices().pending().map(|it| self.own_fencing(it))).collect()
@@ -76,7 +77,7 @@ impl Reporter<'_> {
             by: self.controller.nodes().own_name(),
             reason,
             time_ms,
-            outcome: outcome.to_string(),
+            outcome,
             text,
             ..FencingReport::default()
         }
@@ -109,11 +110,11 @@ impl Reporter<'_> {
     }
 
     /// The whole report. This may cost a plan.
-    pub fn report(&self) -> Result<DetailedFailoverReport, ErrorReply> {
+    pub fn report(&self) -> Result<FailoverReport, ErrorReply> {
         let FailoverSample { mut report, fencing_error, status, operations, .. } = self.sample();
-        if FailoverPhase::of(&report.standing) == FailoverPhase::Working {
+        if report.standing == FailoverPhase::Working {
             if status.as_ref().is_some_and(|status| self.is_idle(status)) {
-                report.standing = FailoverPhase::Idle.to_string();
+                report.standing = FailoverPhase::Idle;
             } else {
                 report.trouble = report.trouble.or(fencing_error);
             }
@@ -124,9 +125,9 @@ impl Reporter<'_> {
         let machine = self.controller.machine();
         let successors =
             machine.successors().map(|(name, slot)| (name.to_owned(), self.controller.nodes().name(slot)));
-        let mut answer = DetailedFailoverReport::default();
-        answer.operations = operations;
-        answer.report = FailoverReport {
+        let mut answer = FailoverReport {
+            operations,
+            builds: self.health.builds(self.controller),
             reloadable: machine.member().reloadable(),
             successors: successors.collect(),
             ..report
@@ -170,7 +171,7 @@ impl Reporter<'_> {
                 ActReport { task, resource, for_ms: now_ns.saturating_sub(running.since_ns) / 1_000_000 }
             });
         let report = FailoverReport {
-            standing: phase.to_string(),
+            standing: phase,
             coordinator: self
                 .controller
                 .machine()
@@ -230,5 +231,5 @@ fn claim_errors(status: &Status) -> impl Iterator<Item = ((String, String), Stri
 fn told(fencing: Fencing) -> FencingReport {
     let Fencing { id, node, by, time_ms, is_dead, why, how, .. } = fencing;
     let outcome = if is_dead { FencingOutcome::Done } else { FencingOutcome::Failed };
-    FencingReport { id, node, by, reason: why, time_ms, outcome: outcome.to_string(), text: how }
+    FencingReport { id, node, by, reason: why, time_ms, outcome, text: how }
 }

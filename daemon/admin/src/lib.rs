@@ -30,7 +30,6 @@ pub mod shell;
 pub mod silence;
 pub mod snapshot;
 pub mod span;
-pub mod states;
 pub mod stored;
 pub mod validate;
 pub mod view;

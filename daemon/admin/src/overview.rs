@@ -6,7 +6,8 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use ringbeat_control::{
-    ActReport, FailedAction, FailoverReport, FenceDeviceReport, InstanceState, StateReport,
+    ActReport, FailedAction, FailoverPhase, FailoverReport, FenceDeviceReport, InstanceState, StateReport,
+    StoreState,
 };
 use ringbeat_core::policy::desired::{Action, Desired, Fence, Role};
 use ringbeat_core::policy::plan;
@@ -17,7 +18,6 @@ use serde::Serialize;
 
 use crate::outlook::{is_felt, named};
 use crate::resource_index::ResourceIndex;
-use crate::states::FailoverPhase;
 
 const NO_QUORUM: &str = "no quorum; it may run on other nodes";
 const NO_RING: &str = "the ring is not operational; see `ringbeat status`";
@@ -30,7 +30,7 @@ pub enum Stale {
     /// The configuration is the one on this node's disk: since the daemon's start no majority has confirmed it.
     Unconfirmed {
         /// The state of the store, as in `short of votes`.
-        standing: String,
+        standing: StoreState,
     },
 }
 
@@ -40,7 +40,7 @@ impl Stale {
         if !quorate {
             return Some(Self::NoQuorum);
         }
-        unconfirmed_version(report).map(|_| Self::Unconfirmed { standing: report.standing.clone() })
+        unconfirmed_version(report).map(|_| Self::Unconfirmed { standing: report.standing })
     }
 
     /// The warning for the user.
@@ -66,7 +66,7 @@ pub fn unconfirmed_version(report: &StateReport) -> Option<&str> {
 #[derive(Clone, Debug, Serialize)]
 pub struct Overview {
     /// As in the report, or `no quorum`.
-    pub standing: String,
+    pub standing: FailoverPhase,
     /// The node that plans.
     pub coordinator: Option<String>,
     /// The version of the cluster configuration in force.
@@ -137,7 +137,7 @@ impl Overview {
     ) -> Self {
         // Without a committed configuration the status is blank, and without a ring it is that of an earlier view.
         let is_blank = stale.is_some() && report.version.is_none();
-        let is_apart = FailoverPhase::of(&report.standing) == FailoverPhase::Apart;
+        let is_apart = report.standing == FailoverPhase::Apart;
         let status = status.filter(|_| !is_blank && !is_apart);
         Self::with_rows(desired, report, status.map(|status| (status, rows(desired, status))), stale)
     }
@@ -149,7 +149,7 @@ impl Overview {
         known: Option<(&Status, Vec<Row>)>,
         stale: Option<&Stale>,
     ) -> Self {
-        let phase = FailoverPhase::of(&report.standing);
+        let phase = report.standing;
         let is_apart = phase == FailoverPhase::Apart;
         let (status, rows) = known.unzip();
         let mut resources = rows.unwrap_or_else(|| unknown(desired, &report, stale));
@@ -163,8 +163,8 @@ impl Overview {
             stale: stale.map(Stale::reason).or_else(|| is_apart.then(|| NO_RING.to_owned())),
             is_known: status.is_some(),
             standing: match stale {
-                Some(Stale::NoQuorum) if phase == FailoverPhase::Empty => FailoverPhase::NoQuorum.to_string(),
-                Some(_) if phase == FailoverPhase::Empty => FailoverPhase::Reporting.to_string(),
+                Some(Stale::NoQuorum) if phase == FailoverPhase::Empty => FailoverPhase::NoQuorum,
+                Some(_) if phase == FailoverPhase::Empty => FailoverPhase::Reporting,
                 _ => report.standing,
             },
             coordinator: report.coordinator,
@@ -194,7 +194,7 @@ pub fn mark_failing(rows: &mut [Row], failures: &[FailedAction]) {
 }
 
 fn unknown(desired: &Desired, report: &FailoverReport, stale: Option<&Stale>) -> Vec<Row> {
-    let why = match FailoverPhase::of(&report.standing) {
+    let why = match report.standing {
         FailoverPhase::Witness => "this node is a witness",
         _ if stale == Some(&Stale::NoQuorum) => NO_QUORUM,
         FailoverPhase::Apart => NO_RING,

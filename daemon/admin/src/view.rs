@@ -6,14 +6,12 @@
 use std::cell::OnceCell;
 use std::time::Duration;
 
-use ringbeat_control::admin::OperationReport;
-use ringbeat_control::{DetailedFailoverReport, FailoverReport};
+use ringbeat_control::{FailoverPhase, FailoverReport};
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::{NodeState, Status};
 
 use crate::error::InvalidConfig;
 use crate::overview::Stale;
-use crate::states::FailoverPhase;
 use crate::validate;
 
 /// Bounded, because the versions may never agree on an older daemon, or on one that cannot read the configuration.
@@ -27,7 +25,7 @@ pub trait ViewSource {
     type Error;
 
     /// The controller's report, and the status decoded from it.
-    fn failover(&mut self) -> Result<(DetailedFailoverReport, Option<Status>), Self::Error>;
+    fn failover(&mut self) -> Result<(FailoverReport, Option<Status>), Self::Error>;
     /// The text and the version of the newest stored configuration.
     fn configuration(&mut self) -> Result<(String, Option<String>), Self::Error>;
     /// Why the node's state may be out of date.
@@ -41,8 +39,6 @@ pub struct ClusterView {
     pub report: FailoverReport,
     /// None on a witness, and until all members have reported.
     pub status: Option<Status>,
-    /// The operations that are in progress, or need an administrator.
-    pub operations: Vec<OperationReport>,
     text: String,
     text_version: Option<String>,
     /// Parsed on demand, so that an unreadable configuration does not hide the status.
@@ -81,8 +77,7 @@ impl ClusterView {
 
     fn read_once<S: ViewSource>(&mut self, source: &mut S) -> Result<(), S::Error> {
         let (answer, status) = source.failover()?;
-        self.report = answer.report;
-        self.operations = answer.operations;
+        self.report = answer;
         self.status = status;
         if self.text_version.is_none() || self.text_version != self.report.version {
             let (text, version) = source.configuration()?;
@@ -106,7 +101,7 @@ impl ClusterView {
 
     /// The controller's phase.
     pub fn phase(&self) -> FailoverPhase {
-        FailoverPhase::of(&self.report.standing)
+        self.report.standing
     }
 
     /// The configuration as it is stored.
@@ -131,7 +126,7 @@ impl ClusterView {
     }
 
     fn unknown_status(&self) -> ViewError {
-        ViewError::StatusUnknown { phase: self.report.standing.clone() }
+        ViewError::StatusUnknown { phase: self.report.standing }
     }
 
     /// Whether the controller has loaded this version or a later one. True for no version.
@@ -150,7 +145,7 @@ pub enum ViewError {
     #[error("the resource status is not known (cluster state: {phase})")]
     StatusUnknown {
         /// The daemon's word for its phase.
-        phase: String,
+        phase: FailoverPhase,
     },
 }
 
@@ -186,11 +181,11 @@ mod tests {
     impl ViewSource for ScriptedDaemon {
         type Error = ();
 
-        fn failover(&mut self) -> Result<(DetailedFailoverReport, Option<Status>), ()> {
-            let mut answer = DetailedFailoverReport::default();
+        fn failover(&mut self) -> Result<(FailoverReport, Option<Status>), ()> {
+            let mut answer = FailoverReport::default();
             let version = self.loaded.remove(0);
-            answer.report.version = (!version.is_empty()).then(|| version.to_owned());
-            answer.report.standing = self.phase.to_string();
+            answer.version = (!version.is_empty()).then(|| version.to_owned());
+            answer.standing = self.phase;
             let mut status = beginning(["n1", "n2"]);
             status.nodes[1].state = NodeState::Offline;
             Ok((answer, Some(status)))

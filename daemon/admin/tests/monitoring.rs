@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs, metrics};
 use ringbeat_control::{
-    ClusterSnapshot, FailoverReport, HealthLevel, QuorumNode, QuorumReport, RESPONSE_BYTES_MAX, StateReport,
+    ClusterSnapshot, FailoverPhase, FailoverReport, HealthLevel, QuorumNode, QuorumReport,
+    RESPONSE_BYTES_MAX, RingState, StateReport, StoreState,
 };
 use ringbeat_core::policy::desired::{Desired, RESOURCES_MAX, Role};
 use ringbeat_core::policy::scene::{beginning, settle};
@@ -37,7 +38,7 @@ fn snapshot_of(desired: &Desired, status: &Status) -> ClusterSnapshot {
         "links_up": 0, "links_total": 0, "peers_up": 2, "peers_total": 2, "warnings": [],
     }))
     .expect("a status");
-    daemon.ring.state = "operational".to_owned();
+    daemon.ring.state = RingState::Operational;
     let node = |(id, name): (u8, &str)| QuorumNode {
         id,
         name: name.to_owned(),
@@ -56,7 +57,6 @@ fn snapshot_of(desired: &Desired, status: &Status) -> ClusterSnapshot {
         SnapshotInputs {
             time_ms: 0,
             node: NodeSample {
-                hooks: Default::default(),
                 operations: Vec::new(),
                 status: daemon,
                 quorum,
@@ -67,11 +67,11 @@ fn snapshot_of(desired: &Desired, status: &Status) -> ClusterSnapshot {
                 membership,
             },
             store: StateReport {
-                standing: "settled".to_owned(),
+                standing: StoreState::Settled,
                 version: version.clone(),
                 ..StateReport::default()
             },
-            report: FailoverReport { standing: "working".to_owned(), version, ..FailoverReport::default() },
+            report: FailoverReport { standing: FailoverPhase::Working, version, ..FailoverReport::default() },
             fencing_error: None,
             desired: Some(desired),
             status: Some(status.clone()),
@@ -80,7 +80,6 @@ fn snapshot_of(desired: &Desired, status: &Status) -> ClusterSnapshot {
         },
         &mut cache,
     )
-    .0
 }
 
 fn codes(snapshot: &ClusterSnapshot) -> Vec<&str> {
@@ -93,7 +92,7 @@ fn a_disabled_resource_is_healthy_and_one_without_a_node_is_critical() {
         settled(&(service("web") + &service("old") + "meta = { target_role = 'stopped' }\n"));
     let healthy = snapshot_of(&desired, &status);
     assert_eq!(
-        (healthy.health, healthy.failover.state.as_str()),
+        (healthy.health, healthy.failover.state.name()),
         (HealthLevel::Ok, "idle"),
         "{:?}",
         healthy.problems
@@ -142,7 +141,7 @@ fn series_are_unique_and_labels_hold_no_control_characters_or_parameters() {
     for status in [status, beginning(NODES)] {
         let mut snapshot = snapshot_of(&desired, &status);
         snapshot.status.cluster = "a\"b\x1b[2J\nc".to_owned();
-        let text = metrics::encode(Arc::new(snapshot), snapshot::SnapshotDetails::default());
+        let text = metrics::encode(Arc::new(snapshot));
         assert!(text.contains(r#"ringbeat_info{cluster="a\"b\\u001b[2J\\nc","#), "{text}");
         assert!(!text.contains("/bin/secret") && text.contains("resource=\"worker:5\""), "{text}");
         let mut seen = BTreeSet::new();

@@ -53,11 +53,6 @@ impl Client {
         self.ask(Request::Link)
     }
 
-    /// The links, with their datapaths.
-    pub fn detailed_links(&mut self) -> Result<Vec<crate::DetailedLinkReport>, ClientError> {
-        self.ask(Request::Link)
-    }
-
     /// The nodes.
     pub fn peers(&mut self) -> Result<Vec<PeerReport>, ClientError> {
         self.ask(Request::Peers)
@@ -189,16 +184,6 @@ impl Client {
 
     /// What runs where, and what is being done about it.
     pub fn failover(&mut self) -> Result<FailoverReport, ClientError> {
-        self.ask(Request::Failover)
-    }
-
-    /// The same with the facts that the text of the status lacks.
-    pub fn detailed_failover(&mut self) -> Result<crate::DetailedFailoverReport, ClientError> {
-        self.ask(Request::Failover)
-    }
-
-    /// The release and commit that each member runs.
-    pub fn builds(&mut self) -> Result<crate::BuildReport, ClientError> {
         self.ask(Request::Failover)
     }
 

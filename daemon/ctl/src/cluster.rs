@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ringbeat_admin::view::{ClusterView, ViewSource};
-use ringbeat_control::{Client, ClientError, DetailedFailoverReport};
+use ringbeat_control::{Client, ClientError, FailoverReport};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::Desired;
 use serde::de::Error;
@@ -70,7 +70,7 @@ impl Cluster<'_> {
 
     /// Changes a configuration as the planner sees it during the view's operations, and warns of those.
     pub(crate) fn apply_operations(&self, view: &ClusterView, desired: &mut Desired) {
-        for operation in view.operations.iter().filter(|operation| operation.holds_resources) {
+        for operation in view.report.operations.iter().filter(|operation| operation.holds_resources) {
             ringbeat_adapters::operations::overlay(operation, desired);
             if self.output.is_text() {
                 self.output.warn(&operation.line());
@@ -84,8 +84,8 @@ struct DaemonSource(Client);
 impl ViewSource for DaemonSource {
     type Error = Failure;
 
-    fn failover(&mut self) -> Result<(DetailedFailoverReport, Option<Status>), Failure> {
-        let answer = self.0.detailed_failover()?;
+    fn failover(&mut self) -> Result<(FailoverReport, Option<Status>), Failure> {
+        let answer = self.0.failover()?;
         let status = ringbeat_adapters::released_status::read(&answer).map_err(|error| {
             ClientError::NotUnderstood { source: serde_json::Error::custom(error.message()) }
         })?;

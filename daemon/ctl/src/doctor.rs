@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use ringbeat_admin::doctor::{self, Finding, Health, NodeCheck};
-use ringbeat_admin::snapshot::{SnapshotDetails, witness};
+use ringbeat_admin::snapshot::witness;
 use ringbeat_admin::stored;
 use ringbeat_config::Config;
 use ringbeat_control::admin::AdminAction;
@@ -74,7 +74,7 @@ fn desired(socket: &Path) -> Option<Desired> {
 
 /// The status of the resources, once all members have reported.
 fn status(socket: &Path) -> Option<Status> {
-    let report = Client::connect(socket).ok()?.detailed_failover().ok()?;
+    let report = Client::connect(socket).ok()?.failover().ok()?;
     ringbeat_adapters::released_status::read(&report).ok()?
 }
 
@@ -101,7 +101,7 @@ fn ask_cluster(
     }
     findings.extend(doctor::cluster_findings(&snapshot, config));
     findings.extend(doctor::client_network_finding(&snapshot));
-    let readiness = doctor::readiness_findings(&snapshot, &SnapshotDetails::fetch(&mut client)?);
+    let readiness = doctor::readiness_findings(&snapshot);
     if let Some(desired) =
         desired.filter(|it| it.cluster.stonith_enabled && it.migration.is_none() && snapshot.failover.known)
     {

@@ -5,11 +5,10 @@ use std::io;
 use std::time::Duration;
 
 use ringbeat_admin::error::{EditError, fault_list};
-use ringbeat_admin::states::FailoverPhase;
 use ringbeat_admin::view::ViewError;
 use ringbeat_client::Error as Cpg;
 use ringbeat_config::{ConfigError, KeyError};
-use ringbeat_control::{ClientError, ErrorReply, code};
+use ringbeat_control::{ClientError, ErrorReply, FailoverPhase, code};
 use ringbeat_import::ImportError;
 use serde::Serialize;
 use thiserror::Error;
@@ -95,7 +94,7 @@ pub(crate) enum Failure {
     #[error("the resource status is not known yet (cluster state: {standing})")]
     NotKnownYet {
         /// As the daemon says it.
-        standing: String,
+        standing: FailoverPhase,
     },
     /// What is asked for makes no sense as things are, or was not confirmed.
     #[error("{what}")]
@@ -210,7 +209,7 @@ impl Failure {
             Self::NoSuchNode { known, .. } => Some(format!("the nodes are: {}", known.join(", "))),
             Self::NoSuchResource { nearest: Some(nearest), .. } => Some(format!("did you mean {nearest}?")),
             Self::NoSuchResource { .. } => Some("`ringbeat resources` lists all resources".to_owned()),
-            Self::NotKnownYet { standing } if FailoverPhase::of(standing) == FailoverPhase::Witness => {
+            Self::NotKnownYet { standing } if *standing == FailoverPhase::Witness => {
                 Some("this node is a witness: run the command on a node that runs resources".to_owned())
             }
             Self::NotKnownYet { .. } => {

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ringbeat_admin::span::Span;
-use ringbeat_admin::states::{FencingOutcome, StoreState, is_pending};
-use ringbeat_control::{FailoverReport, FencingReport};
+use ringbeat_control::{FailoverReport, FencingOutcome, FencingReport, StoreState};
 use ringbeat_core::policy::desired::Moment;
 
 use crate::cluster::{Cluster, POLL_INTERVAL};
@@ -88,7 +87,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FenceCase) -> Result<Exit, Failu
         if case.on { turned_on.cloned() } else { newest(report, &node, &known).cloned() }
     };
     let patience = case.wait.or(case.is_off.then_some(WORD_PATIENCE));
-    let has_ended = |report: &FailoverReport| of(report).is_some_and(|fencing| !is_pending(&fencing));
+    let has_ended = |report: &FailoverReport| of(report).is_some_and(|fencing| !fencing.is_pending());
     if let Some(Span(timeout)) = patience
         && !has_ended(&report)
     {
@@ -107,7 +106,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FenceCase) -> Result<Exit, Failu
     cluster.output.progress("");
     let fencing: Vec<FencingReport> = of(&report).into_iter().collect();
     cluster.output.value(fencing.as_slice(), text)?;
-    Ok(match fencing.first().map(|fencing| FencingOutcome::of(&fencing.outcome)) {
+    Ok(match fencing.first().map(|fencing| fencing.outcome) {
         Some(FencingOutcome::Failed) => Exit::Error,
         Some(FencingOutcome::Done) => Exit::Fine,
         _ if patience.is_some() => Exit::NotAsWanted,
@@ -124,10 +123,8 @@ fn newest<'r>(report: &'r FailoverReport, node: &str, known: &[FencingReport]) -
 /// Says what runs there, and has the name typed.
 fn confirm(cluster: &Cluster<'_>, node: &str, is_off: bool) -> Result<(), Failure> {
     if is_off {
-        let is_short = cluster
-            .client()?
-            .state(None)
-            .is_ok_and(|state| StoreState::of(&state.standing) == StoreState::ShortOfVotes);
+        let is_short =
+            cluster.client()?.state(None).is_ok_and(|state| state.standing == StoreState::ShortOfVotes);
         let recovery = if is_short {
             "Once all absent nodes are confirmed, the cluster continues without them, as after `ringbeat cluster recover`.\n\
              Configuration changes that only they stored are discarded.\n"
@@ -179,7 +176,7 @@ fn text(fencings: &[FencingReport], screen: Screen) -> String {
     let columns = [Left("WHEN"), Left("NODE"), Left("OUTCOME"), Left("BY"), Left("WHY"), Left("HOW")];
     let mut table = Table::new(columns);
     for fencing in fencings {
-        let tone = match FencingOutcome::of(&fencing.outcome) {
+        let tone = match fencing.outcome {
             FencingOutcome::Done => Tone::Good,
             FencingOutcome::Failed => Tone::Bad,
             _ => Tone::Warning,
@@ -187,7 +184,7 @@ fn text(fencings: &[FencingReport], screen: Screen) -> String {
         table.push([
             Cell::maybe((fencing.time_ms != 0).then(|| Moment(fencing.time_ms / 1000).to_string()).as_ref()),
             Cell::from(&fencing.node),
-            Cell::toned(&fencing.outcome, tone),
+            Cell::toned(fencing.outcome.name(), tone),
             Cell::from(&fencing.by),
             Cell::from(&fencing.reason),
             Cell::from(&fencing.text),
@@ -213,14 +210,13 @@ mod tests {
         let fencing = |id: &str, node: &str, outcome: &str| FencingReport {
             id: id.to_owned(),
             node: node.to_owned(),
-            outcome: outcome.to_owned(),
+            outcome: FencingOutcome::of(outcome),
             ..FencingReport::default()
         };
         let fencings =
             vec![fencing("7.1", "n2", "failed"), fencing("7.2", "n2", "done"), fencing("", "n3", "pending")];
         let report = FailoverReport { fencings: fencings.clone(), ..FailoverReport::default() };
-        let outcome =
-            |node: &str, known| newest(&report, node, known).map(|fencing| fencing.outcome.as_str());
+        let outcome = |node: &str, known| newest(&report, node, known).map(|fencing| fencing.outcome.name());
         assert_eq!(outcome("n2", &[]), Some("done"));
         assert_eq!(outcome("n1", &[]), None);
         assert_eq!(outcome("n2", &fencings), None, "they are from before");

@@ -29,7 +29,7 @@ pub(crate) fn resolve<'a>(
 /// The same for several names, among a daemon's links.
 pub(crate) fn resolve_all(
     names: &[String],
-    links: &[ringbeat_control::DetailedLinkReport],
+    links: &[ringbeat_control::LinkReport],
 ) -> Result<Vec<u8>, Failure> {
     names
         .iter()

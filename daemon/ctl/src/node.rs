@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use ringbeat_admin::edits;
-use ringbeat_control::{BuildReport, MemberState};
+use ringbeat_control::{MemberState, NodeBuild};
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::{NodeState, NodeStatus, Status};
 use serde::Serialize;
@@ -121,12 +121,11 @@ fn list(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let view = cluster.view()?;
     let desired = view.desired()?;
     let status = view.known_status()?;
-    let builds = cluster.client()?.builds()?;
-    cluster.output.value(nodes(desired, status, &builds).as_slice(), text)?;
+    cluster.output.value(nodes(desired, status, &view.report.builds).as_slice(), text)?;
     cluster.end_listing()
 }
 
-fn nodes(desired: &Desired, status: &Status, builds: &BuildReport) -> Vec<NodeRow> {
+fn nodes(desired: &Desired, status: &Status, builds: &BTreeMap<String, NodeBuild>) -> Vec<NodeRow> {
     let row = |node: &NodeStatus| {
         let wanted = desired.nodes.iter().find(|wanted| wanted.name == node.name);
         let flags = [
@@ -141,7 +140,7 @@ fn nodes(desired: &Desired, status: &Status, builds: &BuildReport) -> Vec<NodeRo
             (node.leaving, "leaving"),
         ];
         let lasting = wanted.iter().flat_map(|wanted| &wanted.attributes);
-        let build = builds.builds.get(&node.name);
+        let build = builds.get(&node.name);
         NodeRow {
             name: node.name.clone(),
             state: match node.state {

@@ -111,7 +111,7 @@ pub(crate) fn catch_interrupts() -> std::io::Result<Arc<AtomicBool>> {
 
 /// Ends a cluster stop, if there is one.
 pub(crate) fn start_cluster(mut cluster: Cluster<'_>, reason: &str) -> Result<(), Failure> {
-    let operations = cluster.client()?.detailed_failover()?.operations;
+    let operations = cluster.client()?.failover()?.operations;
     if operations.iter().any(|it| it.holds_resources && it.resource.is_none()) {
         let begun = cluster.request(&begin(Operation::StartCluster, reason))?;
         let report = cluster.follow(accepted(begun)?, ANSWER_TIMEOUT, |_| ())?;

@@ -4,7 +4,7 @@ pub(crate) use ringbeat_admin::overview::{Overview, Row, count_on, mark_failing,
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_control::FailoverReport;
+    use ringbeat_control::{FailoverPhase, FailoverReport};
     use ringbeat_core::policy::desired::{Action, Desired};
     use ringbeat_core::policy::scene::{beginning, settle};
     use ringbeat_core::policy::status::{Failed, NodeState, Status};
@@ -43,7 +43,7 @@ with = "db"
 
     fn page(desired: &Desired, status: &Status) -> String {
         let report = FailoverReport {
-            standing: "working".to_owned(),
+            standing: FailoverPhase::Working,
             coordinator: Some("n1".to_owned()),
             version: Some("7.1.2".to_owned()),
             ..FailoverReport::default()

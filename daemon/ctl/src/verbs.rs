@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::CommandFactory;
 use clap_complete::Shell;
 use ringbeat_admin::edits::properties::Section;
-use ringbeat_admin::snapshot::{SnapshotDetails, metrics};
+use ringbeat_admin::snapshot::metrics;
 use ringbeat_config::{AuthKey, CONFIG_BYTES_MAX, Config, KEY_BYTES_MADE};
 use ringbeat_control::DiscoveryStep;
 use ringbeat_control::{Client, SOCKET_PATH};
@@ -103,7 +103,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
 /// The daemon on one page; whether the cluster is quorate is the exit code.
 fn status(arguments: &Arguments, output: Output) -> Result<Exit, Failure> {
     let mut client = connect(arguments)?;
-    let (status, links) = (client.status()?, client.detailed_links().unwrap_or_default());
+    let (status, links) = (client.status()?, client.link().unwrap_or_default());
     output.value(&status, |status, screen| render::status(status, &links, screen))?;
     // Last, because a snapshot waits for the failover thread, which may be the one that hangs.
     if output.is_text()
@@ -145,9 +145,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Import(_) | Verb::Reload { .. } | Verb::Trace(_) | Verb::Probe(_) => Ok(()),
         Verb::Metrics => {
             let mut client = cluster.client()?;
-            output.raw(
-                metrics::encode(client.snapshot()?.into(), SnapshotDetails::fetch(&mut client)?).as_bytes(),
-            )
+            output.raw(metrics::encode(client.snapshot()?.into()).as_bytes())
         }
         Verb::Link { link } => links(arguments, output, link.as_ref()),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),
@@ -196,7 +194,7 @@ pub(crate) fn hostname() -> Option<String> {
 }
 
 fn links(arguments: &Arguments, output: Output, name: Option<&String>) -> Result<(), Failure> {
-    let mut links = connect(arguments)?.detailed_links()?;
+    let mut links = connect(arguments)?.link()?;
     if let Some(name) = name {
         let chosen: Vec<u8> = crate::link_name::resolve_all(std::slice::from_ref(name), &links)?;
         links.retain(|link| chosen.contains(&link.id));

@@ -14,8 +14,9 @@ use std::thread;
 
 use ringbeat_control::admin::{OperationReport, OperationState};
 use ringbeat_control::{
-    ChangeReport, Committed, ErrorReply, FailoverReport, FencingReport, FindingReport, InspectionReport,
-    QuorumNode, QuorumReport, Request, Response, StateReport, code, encode, parse_request,
+    ChangeReport, Committed, ErrorReply, FailoverPhase, FailoverReport, FencingOutcome, FencingReport,
+    FindingReport, InspectionReport, QuorumNode, QuorumReport, Request, Response, StateReport, StoreState,
+    code, encode, parse_request,
 };
 use ringbeat_core::policy::desired::{Action, Desired, Resource};
 use ringbeat_core::policy::scene::{beginning, carry_out};
@@ -233,7 +234,8 @@ impl Daemon {
                 }
                 let is_short = self.company == Company::Nobody;
                 let report = StateReport {
-                    standing: if is_short { "short of votes" } else { "settled" }.to_owned(),
+                    standing: if is_short { StoreState::ShortOfVotes } else { StoreState::Settled }
+                        .to_owned(),
                     version: wanted,
                     value: value.map(|(_, value)| value.clone()),
                     changes: self.values.iter().map(|(change, _)| change.clone()).collect(),
@@ -271,7 +273,7 @@ impl Daemon {
                 by: "n1".to_owned(),
                 reason,
                 time_ms: 1_797_465_600_000 + self.fencings.len() as u64,
-                outcome: "pending".to_owned(),
+                outcome: FencingOutcome::Pending,
                 text: match (confirmed, stays_off) {
                     (true, _) => "somebody's word",
                     (false, None) => "fence_pdu",
@@ -281,7 +283,7 @@ impl Daemon {
                 .to_owned(),
             }),
             Request::TurnOn { node, reason } => {
-                let (outcome, text) = ("done".to_owned(), "fence_pdu on".to_owned());
+                let (outcome, text) = (FencingOutcome::Done, "fence_pdu on".to_owned());
                 self.turned_on =
                     vec![FencingReport { node, reason, outcome, text, ..FencingReport::default() }];
             }
@@ -313,7 +315,7 @@ impl Daemon {
         let desired: Desired = toml::from_str(text).expect("a desired state");
         let plan = plan(&desired, &self.status);
         let report = FailoverReport {
-            standing: if plan.is_idle() { "idle" } else { "working" }.to_owned(),
+            standing: if plan.is_idle() { FailoverPhase::Idle } else { FailoverPhase::Working }.to_owned(),
             coordinator: Some("n1".to_owned()),
             version,
             status: Some(toml::to_string(&self.status).expect("TOML")),
@@ -323,8 +325,8 @@ impl Daemon {
         };
         self.status = carry_out(&desired, &self.status, &plan);
         let open = self.fencings.iter_mut().enumerate();
-        for (number, fencing) in open.filter(|(_, fencing)| fencing.outcome == "pending") {
-            (fencing.id, fencing.outcome) = (format!("7.{number}"), "done".to_owned());
+        for (number, fencing) in open.filter(|(_, fencing)| fencing.outcome == FencingOutcome::Pending) {
+            (fencing.id, fencing.outcome) = (format!("7.{number}"), FencingOutcome::Done);
             let fenced = self.status.nodes.iter_mut().find(|node| node.name == fencing.node);
             fenced.expect("a node").state = NodeState::Offline;
             self.status.instances.retain(|instance| instance.node != fencing.node);

@@ -1,6 +1,6 @@
 //! `ringbeat cluster confirm`, `add` and `remove`: the checks before a new list is persisted.
 
-use ringbeat_control::{DiscoveryStep, QuorumReport};
+use ringbeat_control::{ChangeStage, DiscoveryStep, QuorumReport};
 use ringbeat_core::discovery::{Discovery, NodeList};
 
 use super::worker::Worker;
@@ -44,7 +44,7 @@ fn changed(machine: &Discovery, next: NodeList, quorum: Option<&QuorumReport>) -
     let (Some(quorum), Some(running)) = (quorum.filter(|it| it.quorate), machine.running()) else {
         return Err("this node has no quorum; run the command on a node that has".to_owned());
     };
-    if quorum.change.as_ref().is_some_and(|change| change.stage == "joint") {
+    if quorum.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint) {
         return Err("the previous change of nodes is still in progress; see `ringbeat quorum`".to_owned());
     }
     let is_majority = |of: &NodeList, other: &NodeList| {

@@ -12,7 +12,7 @@ use ringbeat_adapters::report::Reporter;
 use ringbeat_adapters::{operations, requests};
 use ringbeat_admin::former_engine::TakeoverFiles;
 use ringbeat_admin::stored;
-use ringbeat_control::{DetailedFailoverReport, NodeBuild};
+use ringbeat_control::{FailoverReport, NodeBuild};
 use ringbeat_core::failover::Version;
 use ringbeat_core::limits::WITNESS_ENTRIES_MAX;
 use ringbeat_core::mutation::Mutation;
@@ -68,7 +68,7 @@ pub(super) struct Worker {
     /// The version from which the pending proposal was made, and its answer.
     proposal: Option<(Version, Receiver<Answer>)>,
     /// Clean-ups that are answered once they are on the disks.
-    cleanups: Vec<(PendingCleanup, Reply<DetailedFailoverReport>)>,
+    cleanups: Vec<(PendingCleanup, Reply<FailoverReport>)>,
     inspector: Inspector,
     engine: EngineHost,
     /// The answer to the end of a phase. Dropping it would withdraw the proposal.
@@ -304,7 +304,6 @@ impl Worker {
                     self.node.controller_mut(),
                 )));
             }
-            FailoverMessage::Builds(reply) => drop(reply.send(self.node.builds())),
             FailoverMessage::Sample(reply) => drop(reply.send(self.reporter().sample())),
             FailoverMessage::Inspect { wanted, reply } => {
                 self.inspector.ask_all(wanted, reply, &mut self.node)

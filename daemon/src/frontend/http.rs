@@ -18,7 +18,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use ringbeat_admin::snapshot::metrics;
-use ringbeat_control::{DaemonState, ErrorReply};
+use ringbeat_control::{DaemonState, ErrorReply, RingState};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -113,7 +113,7 @@ async fn readiness(State(snapshots): State<SnapshotReader>) -> Response {
             unavailable("no quorum")
         } else if status.state != DaemonState::Running {
             unavailable(&format!("the daemon's state is {}", status.state))
-        } else if status.ring.state != "operational" {
+        } else if status.ring.state != RingState::Operational {
             unavailable("the ring is not operational")
         } else if snapshot.nodes.iter().any(|node| node.id == status.node_id && node.leaving) {
             unavailable("shutting down")

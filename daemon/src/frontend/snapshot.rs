@@ -9,9 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringbeat_adapters::report::FailoverSample;
 use ringbeat_admin::readiness::ReadinessCache;
-use ringbeat_admin::snapshot::{
-    self, EventCounter, FullSnapshot, NodeSample, SnapshotDetails, SnapshotInputs,
-};
+use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs};
 use ringbeat_admin::stored;
 use ringbeat_control::{
     ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
@@ -45,7 +43,6 @@ const QUEUE_MAX: usize = 128;
 pub struct PublishedSnapshot {
     /// The snapshot.
     pub snapshot: Arc<ClusterSnapshot>,
-    details: SnapshotDetails,
     /// Rises when the cluster's state changes, and not for counters.
     pub revision: u64,
     /// Counts all snapshots.
@@ -57,20 +54,14 @@ pub struct PublishedSnapshot {
 impl PublishedSnapshot {
     /// The body of `/metrics`, encoded on first use.
     pub fn metrics(&self) -> Bytes {
-        self.metrics
-            .get_or_init(|| {
-                snapshot::metrics::encode(Arc::clone(&self.snapshot), self.details.clone()).into()
-            })
-            .clone()
+        self.metrics.get_or_init(|| snapshot::metrics::encode(Arc::clone(&self.snapshot)).into()).clone()
     }
 
     /// The answer line for the control socket, encoded on first use.
     pub fn line(&self) -> &[u8] {
         self.line.get_or_init(|| {
             let fitting = |cluster: &ClusterSnapshot| {
-                let mut line =
-                    serde_json::to_vec(&Response::Ok(FullSnapshot { cluster, details: &self.details }))
-                        .ok()?;
+                let mut line = serde_json::to_vec(&Response::Ok(cluster)).ok()?;
                 line.push(b'\n');
                 (line.len() <= RESPONSE_BYTES_MAX).then_some(line)
             };
@@ -277,12 +268,12 @@ impl SnapshotPublisher {
                 events: counter,
                 facts,
             };
-            let (snapshot, details) = snapshot::build(inputs, &mut readiness);
+            let snapshot = snapshot::build(inputs, &mut readiness);
             let (revision, serial) = last.map_or((0, 0), |last| {
                 (last.revision + u64::from(snapshot::has_changed(&last.snapshot, &snapshot)), last.serial + 1)
             });
             let (snapshot, line, metrics) = (Arc::new(snapshot), OnceLock::new(), OnceLock::new());
-            (PublishedSnapshot { snapshot, details, revision, serial, line, metrics }, unconfirmed, readiness)
+            (PublishedSnapshot { snapshot, revision, serial, line, metrics }, unconfirmed, readiness)
         });
         let (published, unconfirmed, readiness) =
             built.await.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?;

@@ -2,18 +2,17 @@
 
 use ringbeat_admin::measure::{HostFacts, LinkFacts};
 use ringbeat_config::Config;
-use ringbeat_control::{Client, DetailedLinkReport, Stats};
+use ringbeat_control::{Client, LinkReport, Stats};
 
 use crate::sys::socket::interface_driver;
 
 pub(super) fn facts(config: &Config) -> Option<HostFacts> {
     let mut client: Client = Client::connect(config.cluster().control()).ok()?;
-    let (links, stats): (Vec<DetailedLinkReport>, Stats) =
-        (client.detailed_links().ok()?, client.stats().ok()?);
+    let (links, stats): (Vec<LinkReport>, Stats) = (client.link().ok()?, client.stats().ok()?);
     let load: String = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let late_us: f64 =
         links.iter().map(|link| link.probe_lateness_us.max).fold(stats.tick_late_max_us, f64::max);
-    let link_facts = |link: &DetailedLinkReport| LinkFacts {
+    let link_facts = |link: &LinkReport| LinkFacts {
         link: link.id,
         interface: link.interface.clone(),
         driver: interface_driver(&link.interface).unwrap_or_default(),

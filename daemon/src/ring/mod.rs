@@ -24,7 +24,7 @@ use std::thread;
 
 use bytes::BytesMut;
 use ringbeat_config::{Cipher, Config, Totem};
-use ringbeat_control::RingReport;
+use ringbeat_control::{RingReport, RingState};
 use ringbeat_core::limits::PATH_FLOOR;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::replication::Replication;
@@ -150,7 +150,7 @@ impl RingPlane {
         let (ring_end, server_end) = ends.transpose().map_err(RingError::Thread)?.unzip();
         let corosync = server_end.zip(ring_end.as_ref().map(|end| end.updates().clone()));
         let report = Arc::new(Mutex::new(RingReport {
-            state: "gather".to_owned(),
+            state: RingState::Gather,
             cipher: cipher.name().to_owned(),
             link_mode: config.ring().link_mode().name().to_owned(),
             payload: payload as u64,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use ringbeat_client::wire::{self, Answer, Code, Request, kind};
 use ringbeat_config::Cipher;
-use ringbeat_control::RingReport;
+use ringbeat_control::{RingReport, RingState};
 use ringbeat_core::cpg::{self, Member, Name};
 use ringbeat_core::node::messages::{ToController, ToSupervisor};
 use ringbeat_core::node::replication::{Output, Replication};
@@ -588,9 +588,7 @@ impl Worker {
     fn tell_report(&self) {
         let (links, groups) = (self.links.counts(), self.machine.groups().all().count() as u64);
         let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
-        if report.state != self.machine.ring().state() {
-            report.state = self.machine.ring().state().to_owned();
-        }
+        report.state = RingState::of(self.machine.ring().state());
         report.epoch = self.machine.ring().view().epoch;
         report.backlog = self.machine.ring().backlog() as u64;
         report.token_ms = self.machine.ring().params().token_ns / 1_000_000;

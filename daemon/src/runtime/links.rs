@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringbeat_common::frame::{Frame, Kind, MAGIC, VERSION};
 use ringbeat_config::Config;
-use ringbeat_control::{DatapathHook, DetailedLinkReport, Event, LinkReport};
+use ringbeat_control::{DatapathHook, DatapathReport, Event};
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::membership::envelope::{Post, PostOffice, Refused};
 use ringbeat_core::node::supervisor::{Input, Supervisor};
@@ -426,17 +426,22 @@ impl Links {
 }
 
 impl LinkView {
-    pub(super) fn detailed(&self, report: LinkReport) -> DetailedLinkReport {
-        let (state, mut link) = (&self.binding.datapath, DetailedLinkReport::from(report));
-        if state.mode == Mode::Tc {
-            link.datapath.hook = DatapathHook::Tc;
+    pub(super) fn datapath_report(&self) -> DatapathReport {
+        let state = &self.binding.datapath;
+        DatapathReport {
+            hook: match state.mode {
+                Mode::Native => DatapathHook::Native,
+                Mode::Generic => DatapathHook::Generic,
+                Mode::Tc => DatapathHook::Tc,
+                Mode::Socket => DatapathHook::Socket,
+            },
+            reason: state.reason,
+            is_postponed: state.is_postponed,
+            bond: state.bond.clone(),
+            remedy: state.refusal.remedy.clone(),
+            is_shared: state.is_shared,
+            lacks_xdp: state.refusal.lacks_xdp,
         }
-        (link.datapath.reason, link.datapath.is_postponed) = (state.reason, state.is_postponed);
-        link.datapath.bond.clone_from(&state.bond);
-        link.datapath.remedy.clone_from(&state.refusal.remedy);
-        link.datapath.is_shared = state.is_shared;
-        link.datapath.lacks_xdp = state.refusal.lacks_xdp;
-        link
     }
 
     fn sockets_to_read(&self, plane: &Plane) -> Option<&Arc<LinkSockets>> {

@@ -3,12 +3,14 @@
 //! Deliberately not here: the rule (`ringbeat_core::quorum`), and what is done without a quorum: membership gives
 //! nobody anything then.
 
-use ringbeat_control::{ErrorReply, Event, QuorumChange, QuorumNode, QuorumReport, code};
+use ringbeat_control::{
+    ChangeStage, ErrorReply, Event, QuorumChange, QuorumNode, QuorumReport, TakeoverRule, code,
+};
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::membership::joint::{Stage, Underway};
 use ringbeat_core::membership::{self, Output};
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::quorum::Quorum;
+use ringbeat_core::quorum::{Quorum, Takeover};
 use ringbeat_import::corosync::SAVED_FILE;
 
 use super::Runtime;
@@ -160,8 +162,8 @@ impl Runtime {
             from: before.cluster().version(),
             to: self.info.config.cluster().version(),
             stage: match stage {
-                Stage::Ready => "ready".to_owned(),
-                Stage::Joint => "joint".to_owned(),
+                Stage::Ready => ChangeStage::Ready,
+                Stage::Joint => ChangeStage::Joint,
             },
             waits_for: bits(awaited).map(|slot| self.events.name_of(slot)).collect(),
             can_begin,
@@ -201,7 +203,11 @@ impl Runtime {
             total_votes: verdict.votes,
             quorum: verdict.needed,
             flags: flags(quorum),
-            takeover: verdict.takeover().name().to_owned(),
+            takeover: match verdict.takeover() {
+                Takeover::Lease => TakeoverRule::Lease,
+                Takeover::Fenced => TakeoverRule::Fenced,
+                Takeover::Never => TakeoverRule::Never,
+            },
             survivor: survivor.map(|slot| self.events.name_of(slot)),
             tie_breaker: membership.tie_breaker().map(|slot| self.events.name_of(slot)),
             change: self.change_report(),

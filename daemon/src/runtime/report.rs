@@ -14,8 +14,8 @@ use ringbeat_common::view::View;
 use ringbeat_config::{Datapath, Node, Totem};
 use ringbeat_control::{
     AddressReport, Bpf, DaemonState, EdgeReport, ErrorReply, GateStats, HandoverReport, LeaseReport,
-    LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, QuorumChange, Request, RingReport, Stats,
-    Status, ViewReport, Votes, code, incarnation_text,
+    LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, PeerStanding, QuorumChange, Request,
+    RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
 };
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::{RestartObstacle, change_progress};
@@ -45,15 +45,7 @@ const LOSS_READINGS: usize = 3;
 pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Reply {
     match request {
         Request::Status => Reply::Status(Box::new(status(runtime))),
-        Request::Link => {
-            let views = own_links(runtime).map(|(index, _)| &runtime.links.all[index]);
-            let mut reports: Vec<_> =
-                links(runtime, true).into_iter().zip(views).map(|(link, view)| view.detailed(link)).collect();
-            for report in &mut reports {
-                report.has_interim_timing = runtime.supervisor.has_interim_timing();
-            }
-            Reply::Links(reports)
-        }
+        Request::Link => Reply::Links(links(runtime, true)),
         Request::Peers => {
             let departing = runtime.supervisor.departing_nodes().map(|slot| name(runtime, slot));
             Reply::Peers(peers(runtime), departing.collect())
@@ -121,11 +113,7 @@ fn sample(runtime: &Runtime) -> NodeSample {
         runtime.key_change.report(supervisor, own),
         runtime.restart.report(),
     ];
-    let hook = |(index, link): (usize, &ringbeat_config::Link)| {
-        (link.id().to_string(), runtime.links.all[index].binding.datapath.mode.name().to_owned())
-    };
     NodeSample {
-        hooks: own_links(runtime).map(hook).collect(),
         operations: pending
             .into_iter()
             .flatten()
@@ -416,6 +404,8 @@ fn links(runtime: &Runtime, with_histograms: bool) -> Vec<LinkReport> {
                 .filter(|slot| runtime.supervisor.detector().shares_link(link.id(), *slot))
                 .map(|slot| edge(runtime, link.id(), slot, with_histograms))
                 .collect(),
+            datapath: runtime.links.all[index].datapath_report(),
+            has_interim_timing: runtime.supervisor.has_interim_timing(),
         }
     };
     own_links(runtime).map(one).collect()
@@ -473,7 +463,7 @@ fn myself(runtime: &Runtime) -> PeerReport {
     PeerReport {
         id: own.id(),
         name: own.name().to_owned(),
-        state: runtime.state().name().to_owned(),
+        state: PeerStanding::of(runtime.state().name()),
         incarnation: incarnation_text(runtime.info.incarnation),
         daemon_age_ms: Some(0.0),
         config_version: Some(version_of(runtime.kernel.identity.config_version)),
@@ -499,7 +489,7 @@ fn peer(runtime: &Runtime, slot: u8) -> PeerReport {
     PeerReport {
         id: slot + 1,
         name: name(runtime, slot),
-        state: runtime.supervisor.detector().peer_state(slot).name().to_owned(),
+        state: PeerStanding::of(runtime.supervisor.detector().peer_state(slot).name()),
         incarnation: runtime.supervisor.detector().incarnation(slot).and_then(incarnation_text),
         daemon_age_ms: newest.map(|there| f64::from(there.daemon_age_us) / 1000.0),
         config_version: newest.map(|there| version_of(there.config_version)),

@@ -4,6 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationReport, OperationState};
+use ringbeat_control::{FailoverPhase, StoreState};
 use ringbeat_lab::{Lab, LabSpec, Node, StartOptions, bench::failover::services::apply};
 
 use crate::{
@@ -36,7 +37,7 @@ fn start(ctx: &Ctx, nodes: u8) -> Result<Lab> {
     fs::write(&script, SERVICE)?;
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
     all_up(&lab)?;
-    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
     let text = format!(
         "resource = [{{ name = 'app', kind = 'service', parameters = {{ command = [{script:?}] }} }}]\n\
          location = [{{ name = 'home', resource = 'app', node = 'n2', score = 100 }}]\n"
@@ -49,7 +50,9 @@ fn start(ctx: &Ctx, nodes: u8) -> Result<Lab> {
 fn has_started(lab: &Lab, times: usize) -> Result<()> {
     let (n2, starts) = (lab.node("n2")?, || fs::read(lab.dir().join("starts")).map_or(0, |it| it.len()));
     wait("the service runs", || {
-        Ok(starts() >= times && client(&n2)?.failover()?.standing == "idle" && runs_on(&n2, "app")? == ["n2"])
+        Ok(starts() >= times
+            && client(&n2)?.failover()?.standing == FailoverPhase::Idle
+            && runs_on(&n2, "app")? == ["n2"])
     })?;
     ensure!(starts() == times, "it was started {} times, and not {times}", starts());
     Ok(())
@@ -120,7 +123,7 @@ fn refused_recovery(ctx: &mut Ctx) -> Result<()> {
     let n1 = lab.node("n1")?;
     lab.crash("n2")?;
     lab.node("n3")?.kill()?;
-    wait("the majority is lost", || Ok(client(&n1)?.state(None)?.standing == "short of votes"))?;
+    wait("the majority is lost", || Ok(client(&n1)?.state(None)?.standing == StoreState::ShortOfVotes))?;
     wait("only n3 is heard", || Ok(ringbeat(&n1, "cluster recover --yes", 1)?.contains(": n3 is not off")))?;
     ensure!(client(&n1)?.failover()?.fencings.is_empty(), "the refused command has declared a node off");
     lab.down()

@@ -4,6 +4,7 @@
 use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::StoreState;
 use ringbeat_lab::{CorosyncSpec, Cut, Engine, Lab, LabSpec, bench::failover::services::apply, web::ADDRESS};
 use serde_json::Value;
 
@@ -53,7 +54,7 @@ impl Site {
         );
         let agent = Agent::new(ctx, &script)?;
         all_up(&lab)?;
-        wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+        wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
         let text = format!(
             "cluster = {{ grace_period_ms = 300 }}
             defaults = {{ resource_stickiness = 100 }}
@@ -81,7 +82,7 @@ impl Site {
             let is_there = runs_on(&n1, "ip")? == ["n2"]
                 && runs_on(&n1, "app")? == ["n2"]
                 && runs_on(&n1, "db")? == ["n2"];
-            Ok(is_there && is_at_rest(&n1)? && client(&n1)?.detailed_failover()?.operations.is_empty())
+            Ok(is_there && is_at_rest(&n1)? && client(&n1)?.failover()?.operations.is_empty())
         })?;
         prints(&n1, "mon -1", &["OK: "]).map(drop)
     }
@@ -255,7 +256,7 @@ fn corosync_clients(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(spec)?;
     let n1 = lab.node("n1")?;
     all_up(&lab)?;
-    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
     apply(
         &n1,
         &format!("resource = [{{ name = 'ip', kind = 'address', parameters.address = '{ADDRESS}/24' }}]"),

@@ -6,6 +6,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::ChangeStage;
 use ringbeat_lab::{Lab, LabSpec, ProcessState, StartOptions, bench::failover::services::apply, web};
 
 use crate::{
@@ -77,7 +78,7 @@ fn nodes(ctx: &mut Ctx) -> Result<()> {
             );
             let said = said(&lab, name)?;
             let change = said.change.context("no change is told")?;
-            ensure!(said.quorate && change.stage == "ready", "{change:?}");
+            ensure!(said.quorate && change.stage == ChangeStage::Ready, "{change:?}");
             ensure!(change.waits_for == OLD[at + 1..], "{change:?}");
         }
     }

@@ -10,7 +10,7 @@ use crate::{
     ALL, Ctx, TIMEOUT, Test,
     support::{
         commands::{finish, prints, ringbeat, shell, spawn},
-        expect::{detailed_link, wait},
+        expect::{link, wait},
         holder_watch::Serving,
         pinger::Pinger,
         remote_hosts::{cluster, prepare},
@@ -64,7 +64,7 @@ fn timeout_changes(ctx: &mut Ctx) -> Result<()> {
     prepare(lab)?;
     let all_have = |timeout_us: u64| {
         for node in lab.nodes() {
-            let link = detailed_link(&node, 0)?;
+            let link = link(&node, 0)?;
             ensure!(link.deadline_us == timeout_us && !link.has_interim_timing, "{}: {link:?}", node.name());
         }
         Ok(())

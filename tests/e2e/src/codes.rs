@@ -7,6 +7,7 @@
 use std::{collections::BTreeSet, fs};
 
 use anyhow::{Result, ensure};
+use ringbeat_control::FailoverPhase;
 use ringbeat_core::policy::status::Instance;
 use ringbeat_lab::{LabSpec, Node, bench::failover::services::apply};
 
@@ -62,7 +63,7 @@ fn odd(agent: &Agent, code: &str) -> String {
 /// On how many nodes it has failed, and on how many it runs; none as long as something is left to do.
 fn outcome(node: &Node<'_>, resource: &str) -> Result<Option<(usize, usize)>> {
     let (report, status) = report(node)?;
-    let Some(status) = status.filter(|_| report.standing == "idle") else { return Ok(None) };
+    let Some(status) = status.filter(|_| report.standing == FailoverPhase::Idle) else { return Ok(None) };
     let count = |is: fn(&Instance) -> bool| {
         status.instances.iter().filter(|it| it.resource == resource && is(it)).count()
     };

@@ -3,6 +3,7 @@
 use std::thread;
 
 use anyhow::{Result, anyhow, ensure};
+use ringbeat_control::{FencingOutcome, StoreState};
 use ringbeat_lab::{Lab, LabSpec, StartOptions, bench::failover::services::apply, web::ADDRESS};
 
 use crate::{
@@ -28,7 +29,7 @@ fn start(ctx: &Ctx) -> Result<(Fence, Lab)> {
     let lab = ctx.running(LabSpec { profile: "wan".to_owned(), addresses: Vec::new(), ..ctx.spec() })?;
     let (fence, n1) = (Fence::new(&lab)?, lab.node("n1")?);
     all_up(&lab)?;
-    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
     let text = format!(
         "defaults = {{ resource_stickiness = 100 }}
         resource = [
@@ -51,7 +52,7 @@ fn start(ctx: &Ctx) -> Result<(Fence, Lab)> {
 fn is_home(lab: &Lab) -> Result<()> {
     let n1 = lab.node("n1")?;
     wait("the group is on n2", || {
-        Ok(client(&n1)?.detailed_failover()?.operations.is_empty()
+        Ok(client(&n1)?.failover()?.operations.is_empty()
             && runs_on(&n1, "app")? == ["n2"]
             && runs_on(&n1, "report")? == ["n1"])
     })
@@ -185,7 +186,11 @@ fn fencing(ctx: &mut Ctx) -> Result<()> {
             expect(&lab, "n1", "ringbeat cluster drill --fence n2 --yes --timeout 30s", 0, "passed")
         });
         wait("n2 is off", || {
-            Ok(client(&lab.node("n1")?)?.failover()?.fencings.iter().any(|it| it.outcome == "done"))
+            Ok(client(&lab.node("n1")?)?
+                .failover()?
+                .fencings
+                .iter()
+                .any(|it| it.outcome == FencingOutcome::Done))
         })?;
         fence.begin_anew("n2")?;
         lab.node("n2")?.start(&StartOptions::default())?;

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use ringbeat_control::FencingOutcome;
 use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Cut, Lab, LabSpec, StartOptions, bench::failover::services::apply};
 
@@ -161,7 +162,7 @@ fn by_hand(ctx: &mut Ctx) -> Result<()> {
 fn back_within_the_delay(ctx: &mut Ctx) -> Result<()> {
     let disk = Disk::up(ctx, &["work"], "delay_ms = 8000")?;
     let n1 = disk.lab.node("n1")?;
-    let is_pending = || Ok(report(&n1)?.0.fencings.iter().any(|it| it.outcome == "pending"));
+    let is_pending = || Ok(report(&n1)?.0.fencings.iter().any(|it| it.outcome == FencingOutcome::Pending));
     let goes_and_comes = || {
         disk.lab.cut(&Cut::node("n3"))?;
         wait("it is to be fenced", is_pending)?;

@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::admin::{AdminAction, Operation, OperationReport};
+use ringbeat_control::{FencingOutcome, StoreState};
 use ringbeat_lab::{Lab, LabSpec, bench::failover::services::apply, web};
 
 use crate::{
@@ -65,7 +66,7 @@ impl DatabaseCluster {
         let (fence, sheet, n1) = (Fence::new(&lab)?, Sheet::new(&lab, "db")?, lab.node("n1")?);
         let agent = sheet.plain_agent(ctx)?;
         all_up(&lab)?;
-        wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+        wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
         let text = format!(
             "cluster.operation_timeout_ms = 120000
             resource = [
@@ -86,7 +87,7 @@ impl DatabaseCluster {
     fn await_fencing(&self) -> Result<()> {
         wait_for(PATIENCE, "n2 is fenced", || {
             let fencings = client(&self.lab.node("n1")?)?.failover()?.fencings;
-            Ok(fencings.iter().any(|fencing| fencing.outcome == "done"))
+            Ok(fencings.iter().any(|fencing| fencing.outcome == FencingOutcome::Done))
         })
     }
 
@@ -135,7 +136,7 @@ fn move_after_drill(ctx: &Ctx, interrupts: bool) -> Result<()> {
             rustix::process::Pid::from_child(&drill),
             rustix::process::Signal::INT,
         )?;
-        wait("the drill has ended", || Ok(client(&n1)?.detailed_failover()?.operations.is_empty()))?;
+        wait("the drill has ended", || Ok(client(&n1)?.failover()?.operations.is_empty()))?;
     }
     ringbeat(&n1, &format!("resource move db {} --keep --wait", runs_on(&n1, "db")?.concat()), 0)?;
     let text = finish(drill, 5)?;

@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_common::frame::Kind;
-use ringbeat_control::{Client, KeysReport};
+use ringbeat_control::{Client, KeysReport, RingState};
 use ringbeat_lab::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::calm::lapses_beside};
 
 use crate::{
@@ -164,7 +164,7 @@ fn under_load(ctx: &mut Ctx) -> Result<()> {
 fn rolled_under_load(ctx: &Ctx, lab: &Lab) -> Result<()> {
     wait("the address is held", || {
         let said = status(&lab.node("n1")?)?;
-        Ok(said.quorate && said.ring.state == "operational" && said.addresses[0].holder.is_some())
+        Ok(said.quorate && said.ring.state == RingState::Operational && said.addresses[0].holder.is_some())
     })?;
     let [n1, n2, n3] = NODES.map(|name| lab.node(name));
     let (n1, n2, n3) = (n1?, n2?, n3?);

@@ -497,7 +497,7 @@ fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     n1.wait_ready(Duration::from_secs(10))?;
     all_up(&lab)?;
     ensure!(before.len() == 3 && attached()? == before, "{before:?} became {:?}", attached()?);
-    let bridged = crate::support::expect::detailed_link(&n1, 0)?;
+    let bridged = crate::support::expect::link(&n1, 0)?;
     ensure!(bridged.datapath.hook.name() == "tc" && bridged.fallback.is_some(), "{bridged:?}");
     lab.down()
 }

@@ -1,6 +1,7 @@
 //! What outlasts all nodes: failures that count, and who was fenced. Every node dies, and they come back with their disks alone.
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::FailoverPhase;
 use ringbeat_lab::{Cut, Lab, LabSpec, Node, StartOptions, bench::failover::services::apply};
 
 use crate::{
@@ -72,13 +73,13 @@ fn failures(ctx: &mut Ctx) -> Result<()> {
 
     restart_all_daemons(&lab)?;
     wait("it runs again", || Ok(runs_on(&n1, "web")?.len() == 1))?;
-    wait("nothing is left to do", || Ok(report(&n1)?.0.standing == "idle"))?;
+    wait("nothing is left to do", || Ok(report(&n1)?.0.standing == FailoverPhase::Idle))?;
     ensure!(is_elsewhere()?, "its failure on n2 is forgotten");
     // It brings them with it, once it is in the view.
     for node in lab.nodes() {
         wait("every node knows its failure", || Ok(counts(&node)? == [("n2".to_owned(), 1)]))?;
     }
-    wait("nothing is left to do with n2 either", || Ok(report(&n1)?.0.standing == "idle"))?;
+    wait("nothing is left to do with n2 either", || Ok(report(&n1)?.0.standing == FailoverPhase::Idle))?;
     ensure!(is_elsewhere()?, "it went back to where it has failed");
     let history = client(&n1)?.state(None)?;
     ensure!(history.changes.len() == 1, "people see what nobody has changed: {history:?}");

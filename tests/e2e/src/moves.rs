@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::FailoverPhase;
 use ringbeat_core::policy::desired::{Action, Role};
 use ringbeat_lab::{
     Cut, Lab, LabSpec, Node, StartOptions,
@@ -272,7 +273,9 @@ fn two_hundred_at_once(ctx: &mut Ctx) -> Result<()> {
         let (report, status) = report(&n2)?;
         let mut counts = BTreeMap::new();
         let instances = status.map(|status| status.instances).unwrap_or_default();
-        for instance in instances.into_iter().filter(|it| it.role.is_active() && report.standing == "idle") {
+        for instance in
+            instances.into_iter().filter(|it| it.role.is_active() && report.standing == FailoverPhase::Idle)
+        {
             *counts.entry(instance.node).or_default() += 1;
         }
         Ok(counts)

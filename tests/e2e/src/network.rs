@@ -4,7 +4,7 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_control::Mode;
+use ringbeat_control::{Mode, RingState};
 use ringbeat_lab::{Lab, LabSpec, Node, StartOptions, bench::failover::services::apply, web};
 
 use crate::{
@@ -70,7 +70,8 @@ fn is_answered(lab: &Lab, peer: &str) -> Result<()> {
     wait("the ring is operational", || {
         let all = lab.nodes().map(|node| status(&node)).collect::<Result<Vec<_>>>()?;
         Ok(all.iter().all(|it| {
-            it.ring.state == "operational" && Some(it.ring.epoch) == it.view.as_ref().map(|it| it.epoch)
+            it.ring.state == RingState::Operational
+                && Some(it.ring.epoch) == it.view.as_ref().map(|it| it.epoch)
         }))
     })
 }

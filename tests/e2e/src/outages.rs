@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::FailoverPhase;
 use ringbeat_lab::{Lab, LabSpec, Node, bench::failover::services::apply, web::ADDRESS};
 
 use crate::{
@@ -47,7 +48,7 @@ fn failed_starts(lab: &Lab, count: usize) -> Result<()> {
     wait(&format!("{count} starts have failed"), || {
         let (report, status) = report(&lab.node("n1")?)?;
         let failed = status.map(|status| status.instances.iter().filter(|it| it.start_failed).count());
-        Ok(failed == Some(count) && report.standing == "idle")
+        Ok(failed == Some(count) && report.standing == FailoverPhase::Idle)
     })
 }
 

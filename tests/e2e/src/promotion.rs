@@ -5,6 +5,7 @@
 use std::{fmt::Write as _, thread, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::FailoverPhase;
 use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{LabSpec, StartOptions, bench::failover::services::apply};
 
@@ -112,7 +113,7 @@ fn without_quorum(ctx: &mut Ctx) -> Result<()> {
         others.iter().try_for_each(|name| lab.crash(name).map(drop))?;
         let node = lab.node(&held)?;
         let now = || -> Result<Option<Role>> {
-            ensure!(report(&node)?.0.standing == "idle", "something is left to do");
+            ensure!(report(&node)?.0.standing == FailoverPhase::Idle, "something is left to do");
             let is = |role: &Role| settled(&node, "db", *role).is_ok_and(|nodes| nodes == [held.clone()]);
             Ok([Role::Promoted, Role::Unpromoted].into_iter().find(is))
         };

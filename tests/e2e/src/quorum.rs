@@ -6,7 +6,7 @@
 //! never do two serve it.
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_control::{EventRecord, QuorumReport};
+use ringbeat_control::{EventRecord, QuorumReport, TakeoverRule};
 use ringbeat_lab::{Cut, Lab, LabSpec, Node};
 
 use crate::{
@@ -118,7 +118,7 @@ fn two_node(ctx: &mut Ctx) -> Result<()> {
     let (lab, watch) = under(ctx, 2, "two_node = true")?;
     let goes_on_alone = |name: &str| -> Result<()> {
         let said = stand(&lab, &[name], true)?;
-        ensure!(said.takeover == "fenced" && said.why.starts_with("two_node"), "{said:?}");
+        ensure!(said.takeover == TakeoverRule::Fenced && said.why.starts_with("two_node"), "{said:?}");
         ensure!(
             ["2Node", "WaitForAll"].iter().all(|flag| said.flags.iter().any(|set| set == flag)),
             "{said:?}"
@@ -177,14 +177,14 @@ fn last_man_standing(ctx: &mut Ctx) -> Result<()> {
     for left in [4, 3] {
         kill(&lab, FIVE[left])?;
         let said = stand(&lab, &FIVE[..left], true)?;
-        ensure!(said.takeover == "lease", "{said:?}");
+        ensure!(said.takeover == TakeoverRule::Lease, "{said:?}");
         expect(&lab, &FIVE[..left], left as u32)?;
         ctx.step(&format!("{left} expect {left} votes"));
         holder(&lab)?;
     }
     kill(&lab, "n3")?;
     let said = stand(&lab, &FIVE[..2], true)?;
-    ensure!(said.takeover == "fenced", "{said:?}");
+    ensure!(said.takeover == TakeoverRule::Fenced, "{said:?}");
     watch.nobody_serves(&lab)?;
     expect(&lab, &FIVE[..2], 2)?;
     ctx.step("two are quorate, and serve nothing");
@@ -216,7 +216,7 @@ fn last_man_standing_apart(ctx: &mut Ctx) -> Result<()> {
     ctx.step("two of those three go on without the third");
     lab.partition(&[&["n3", "n4"], &["n5"]])?;
     let said = stand(&lab, &["n3", "n4"], true)?;
-    ensure!(said.takeover == "fenced", "{said:?}");
+    ensure!(said.takeover == TakeoverRule::Fenced, "{said:?}");
     stand(&lab, &["n5"], false)?;
     expect(&lab, &["n3", "n4"], 2)?;
     watch.nobody_serves(&lab)?;
@@ -235,7 +235,7 @@ fn auto_tie_breaker(ctx: &mut Ctx) -> Result<()> {
     let (lab, watch) = under(ctx, 4, "auto_tie_breaker = true")?;
     lab.partition(&[&["n1", "n2"], &["n3", "n4"]])?;
     let said = stand(&lab, &["n1", "n2"], true)?;
-    ensure!(said.why.contains("node 1 breaks the tie") && said.takeover == "fenced", "{said:?}");
+    ensure!(said.why.contains("node 1 breaks the tie") && said.takeover == TakeoverRule::Fenced, "{said:?}");
     let lost = stand(&lab, &["n3", "n4"], false)?;
     ensure!(lost.why.contains("tie-breaker node 1 is absent"), "{lost:?}");
     ensure!(command(&lab.node("n1")?)?.0 == 0 && command(&lab.node("n4")?)?.0 == 2, "other exit codes");
@@ -301,7 +301,7 @@ fn device(ctx: &mut Ctx) -> Result<()> {
             chooses(chosen)?;
             Ok(said(&lab, chosen)?.quorate && !said(&lab, other)?.quorate)
         })?;
-        ensure!(said(&lab, chosen)?.takeover == "fenced", "{:?}", said(&lab, chosen)?);
+        ensure!(said(&lab, chosen)?.takeover == TakeoverRule::Fenced, "{:?}", said(&lab, chosen)?);
         watch.nobody_serves(&lab)?;
         ctx.step(&format!("{chosen} was chosen, and nobody chooses any more"));
         stand(&lab, &[chosen], false)?;

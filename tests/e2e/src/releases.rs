@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::{FailoverPhase, StoreState};
 use ringbeat_core::protocol::Versions;
 use ringbeat_lab::{
     Lab, Node, StartOptions,
@@ -86,7 +87,7 @@ impl OldCluster {
             status(&n1)?.ring.protocol < u64::from(Versions::OWN.newest),
             "the earlier release is this one"
         );
-        wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+        wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
         cluster.change(&n1, "the first")?;
         cluster.settle()?;
         Ok(cluster)
@@ -170,7 +171,7 @@ fn upgrade(ctx: &mut Ctx) -> Result<()> {
                 crate::support::drivers::driver_program(&node, "hb0")? == program,
                 "the driver got another program"
             );
-            let hook: &str = crate::support::expect::detailed_link(&node, 0)?.datapath.hook.name();
+            let hook: &str = crate::support::expect::link(&node, 0)?.datapath.hook.name();
             ensure!(hook == "native", "heartbeats are answered at {hook}");
         }
         watch.tenures.refresh(lab)?;
@@ -217,8 +218,10 @@ fn absent_node(ctx: &mut Ctx) -> Result<()> {
     }
     apply(&n1, &text)?;
     lab.node("n3")?.stop(PATIENCE)?;
-    let is_settled =
-        || Ok(report(&n1)?.0.standing == "idle" && runs_on(&n1, &format!("ip-{MANY_ADDRESSES}"))? == ["n1"]);
+    let is_settled = || {
+        Ok(report(&n1)?.0.standing == FailoverPhase::Idle
+            && runs_on(&n1, &format!("ip-{MANY_ADDRESSES}"))? == ["n1"])
+    };
     wait_for(2 * PATIENCE, "all addresses run on n1", is_settled)?;
     let server = cluster.server()?;
 
@@ -327,7 +330,7 @@ fn command(ctx: &mut Ctx) -> Result<()> {
     wait("the database stops", || Ok(runs_on(&n1, "database")?.is_empty()))?;
     ctx.step("within the grace period of a lost node, whose status has fields that came later");
     cluster.lab.crash("n3")?;
-    wait("n3 is lost", || Ok(!client(&n1)?.detailed_failover()?.status_details.nodes.is_empty()))?;
+    wait("n3 is lost", || Ok(!client(&n1)?.failover()?.status_details.nodes.is_empty()))?;
     let text: String = client(&n1)?.failover()?.status.context("no status")?;
     ensure!(text.contains("unreachable_ms"), "the status text hides the grace period: {text}");
     for line in ["resource list", "node", "explain web", "resource enable database"] {

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::{ChangeStage, StoreState};
 use ringbeat_lab::{Cut, Lab};
 use rustix::process::Signal;
 
@@ -37,7 +38,7 @@ fn nodes(ctx: &mut Ctx) -> Result<()> {
     NAMES[3..].iter().try_for_each(|name| cluster.watch.start(&cluster.lab, name))?;
     cluster.reload("+ node.n5")?;
     let n1 = cluster.lab.node("n1")?;
-    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
     ctx.step("and three again");
     for name in &NAMES[3..] {
         cluster.lab.node(name)?.stop(PATIENCE)?;
@@ -72,7 +73,7 @@ fn votes(ctx: &mut Ctx) -> Result<()> {
     // `two_node` restarts the service, because its default protection changes from the lease to fencing.
     cluster.is_undisturbed()?;
     ctx.step("n3 leaves, and the rest is a two-node cluster");
-    let is_settled = |lab: &Lab| Ok(client(&lab.node("n1")?)?.state(None)?.standing == "settled");
+    let is_settled = |lab: &Lab| Ok(client(&lab.node("n1")?)?.state(None)?.standing == StoreState::Settled);
     wait("the store is settled", || is_settled(&cluster.lab))?;
     cluster.lab.node("n3")?.stop(PATIENCE)?;
     (cluster.settings.version, cluster.settings.nodes) = (3, 2);
@@ -85,7 +86,9 @@ fn votes(ctx: &mut Ctx) -> Result<()> {
     cluster.settings.version = 4;
     reload(&cluster.lab, &NAMES[..2], &(cluster.settings.text() + "\n[quorum]\ntwo_node = true\n"))?;
     let n2 = cluster.lab.node("n2")?;
-    wait("the change has begun", || Ok(client(&n2)?.quorum()?.change.is_none_or(|it| it.stage == "joint")))?;
+    wait("the change has begun", || {
+        Ok(client(&n2)?.quorum()?.change.is_none_or(|it| it.stage == ChangeStage::Joint))
+    })?;
     cluster.lab.node("n1")?.stop(LONG)?;
     let said = client(&n2)?.quorum()?;
     ensure!(said.quorate && said.change.is_none(), "n1 has left too early: {said:?}");
@@ -155,7 +158,9 @@ fn back_to_back(ctx: &mut Ctx) -> Result<()> {
         ringbeat(&node, "reload", 0)?;
     }
     let n1 = cluster.lab.node("n1")?;
-    wait("the change has begun", || Ok(client(&n1)?.quorum()?.change.is_none_or(|it| it.stage == "joint")))?;
+    wait("the change has begun", || {
+        Ok(client(&n1)?.quorum()?.change.is_none_or(|it| it.stage == ChangeStage::Joint))
+    })?;
     cluster.write(|settings| settings.addresses = vec![WATCHED])?;
     cluster.reload("- address.10.78.0.101/24")?;
     cluster.finish()

@@ -3,6 +3,7 @@
 use std::{fmt::Write as _, fs, time::Instant};
 
 use anyhow::{Result, ensure};
+use ringbeat_control::RingState;
 use ringbeat_lab::{Cut, Lab, LabSpec, Node, bench::failover::services::apply};
 
 use crate::{
@@ -70,7 +71,7 @@ fn is_answered(lab: &Lab, id: u8, links: usize) -> Result<()> {
         }
         wait("the ring has the links", || {
             let ring = status(&node)?.ring;
-            Ok(ring.state == "operational" && ring.links.len() == links)
+            Ok(ring.state == RingState::Operational && ring.links.len() == links)
         })?;
     }
     all_up(lab)

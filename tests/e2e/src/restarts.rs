@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::StoreState;
 use ringbeat_lab::{
     Node, StartOptions,
     bench::failover::services::apply,
@@ -148,7 +149,7 @@ fn heard_node_is_not_off(ctx: &mut Ctx) -> Result<()> {
     forget_config_in_force(&n1)?;
     start(&n1)?;
     wait("n1 hears the others", || {
-        Ok(status(&n1)?.peers_up == 2 && client(&n1)?.state(None)?.standing == "short of votes")
+        Ok(status(&n1)?.peers_up == 2 && client(&n1)?.state(None)?.standing == StoreState::ShortOfVotes)
     })?;
     for words in
         [&["cluster", "recover", "--yes"][..], &["fence", "n2", "--confirm", "--yes", "--reason", "off"]]

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_admin::measure::{Hearing, MeasureRequest, NodeHearing};
-use ringbeat_control::DatapathHook;
+use ringbeat_control::{DatapathHook, StoreState};
 use ringbeat_lab::{Cut, Direction, Lab, LabSpec, Node, bench::failover::services::apply, web::ADDRESS};
 
 use crate::{
     ALL, Ctx, Test,
     support::{
         commands::{output, shell},
-        expect::{all_up, client, detailed_link, wait},
+        expect::{all_up, client, link, wait},
         resources::{LONG, runs_on},
     },
 };
@@ -64,13 +64,15 @@ fn start(ctx: &Ctx, datapath: &str) -> Result<Lab> {
     spec.link_extra.insert("count".to_owned(), "200".to_owned());
     let lab = ctx.running(spec)?;
     all_up(&lab)?;
-    wait("the store is settled", || Ok(client(&lab.node("n1")?)?.state(None)?.standing == "settled"))?;
+    wait("the store is settled", || {
+        Ok(client(&lab.node("n1")?)?.state(None)?.standing == StoreState::Settled)
+    })?;
     Ok(lab)
 }
 
 fn faults(ctx: &mut Ctx, datapath: &str) -> Result<()> {
     let lab = start(ctx, datapath)?;
-    let hook = detailed_link(&lab.node("n1")?, 0)?.datapath.hook;
+    let hook = link(&lab.node("n1")?, 0)?.datapath.hook;
     ensure!((hook == DatapathHook::Socket) == (datapath == "socket"), "{hook:?}");
     ctx.step("a near miss is there when the screen opens");
     let recorded = MeasureRequest::Links { is_local: true };

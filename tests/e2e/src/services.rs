@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::FailoverPhase;
 use ringbeat_lab::{
     Cut, Lab, LabSpec, Node, ProcessState, StartOptions,
     bench::{
@@ -285,7 +286,7 @@ fn no_start_anywhere(ctx: &mut Ctx) -> Result<()> {
         let failed = status.iter().flat_map(|status| &status.instances).filter(|it| it.start_failed);
         Ok(failed.count() == lab.nodes().count())
     })?;
-    wait("it is left alone then", || Ok(report(&lab.node("n1")?)?.0.standing == "idle"))?;
+    wait("it is left alone then", || Ok(report(&lab.node("n1")?)?.0.standing == FailoverPhase::Idle))?;
     client(&lab.node("n2")?)?.cleanup(Some("bad"), None)?;
     wait("it is tried again", || {
         let events = client(&lab.node("n1")?)?.events(None, None)?;
@@ -312,7 +313,7 @@ fn hung_agent(ctx: &mut Ctx) -> Result<()> {
     wait("the hung one is given up", || {
         let (report, status) = report(&lab.node("n1")?)?;
         let failed = status.iter().flat_map(|status| &status.instances).filter(|it| it.start_failed).count();
-        Ok(failed == lab.nodes().count() && report.standing == "idle")
+        Ok(failed == lab.nodes().count() && report.standing == FailoverPhase::Idle)
     })?;
     fs::remove_file(&pulse)?;
     quiet();
@@ -338,7 +339,7 @@ fn wrong_parameter(ctx: &mut Ctx) -> Result<()> {
     let tried = wait("one node has tried, and OCF_ERR_CONFIGURED keeps the others from it", || {
         let (report, status) = report(&lab.node("n1")?)?;
         let failed = status.iter().flat_map(|status| &status.instances).filter(|it| it.start_failed).count();
-        Ok(failed == 1 && report.standing == "idle")
+        Ok(failed == 1 && report.standing == FailoverPhase::Idle)
     });
     for node in lab.nodes() {
         ensure!(
@@ -432,7 +433,7 @@ fn follows_its_clients(ctx: &mut Ctx) -> Result<()> {
 
     interface("up")?;
     wait("n1 reaches the client again", || reached([Some("100"); 3]))?;
-    wait("nothing is left to do", || Ok(report(&n1)?.0.standing == "idle"))?;
+    wait("nothing is left to do", || Ok(report(&n1)?.0.standing == FailoverPhase::Idle))?;
     ensure!(runs_on(&n1, "web")? == next, "it came back, and wanted to stay on {next:?}");
     apply(&n1, &desired(0))?;
     wait("it comes back", || Ok(runs_on(&n1, "web")? == ["n1"]))?;

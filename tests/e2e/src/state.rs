@@ -15,7 +15,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use ringbeat_control::{ChangeReport, ClientError, Committed, StateReport};
+use ringbeat_control::{ChangeReport, ClientError, Committed, StateReport, StoreState};
 use ringbeat_lab::{Cut, Lab, Node, ProcessState, StartOptions};
 
 use crate::{
@@ -73,7 +73,7 @@ fn ready(lab: &Lab) -> Result<()> {
     all_quorate(lab)?;
     wait("the state is settled everywhere", || {
         let all = lab.nodes().map(|node| said(&node)).collect::<Result<Vec<_>>>()?;
-        Ok(all.iter().all(|said| said.standing == "settled"))
+        Ok(all.iter().all(|said| said.standing == StoreState::Settled))
     })
 }
 
@@ -184,7 +184,7 @@ fn minority_is_refused(ctx: &mut Ctx) -> Result<()> {
     applied(&n1, &text(1), "together")?;
     agreed(&lab)?;
     lab.cut(&Cut::node("n3"))?;
-    wait("n3 is short of votes", || Ok(said(&n3)?.standing == "short of votes"))?;
+    wait("n3 is short of votes", || Ok(said(&n3)?.standing == StoreState::ShortOfVotes))?;
     let (code, told) = apply(&n3, &text(3), &["--reason", "alone"])?;
     ensure!(code != 0, Broken(format!("a minority has changed the state: {told}")));
     ensure!(code == 1, "exit code {code}: {told}");
@@ -300,7 +300,7 @@ fn add(node: &Node<'_>, line: &str) -> Result<Option<String>> {
             let mut client = client(node)?;
             let before = client.state(None)?;
             // After a start it is not known yet which one was committed.
-            ensure!(before.standing == "settled", "the state is {}", before.standing);
+            ensure!(before.standing == StoreState::Settled, "the state is {}", before.standing);
             let text = before.value.unwrap_or_default();
             if text.lines().any(|there| there == line) {
                 return Ok(None);
@@ -426,7 +426,7 @@ fn removed_store(ctx: &mut Ctx) -> Result<()> {
 fn is_settled_pair(node: &Node<'_>) -> bool {
     let view = status(node).ok().and_then(|status| status.view);
     view.is_some_and(|view| view.members.len() == 2)
-        && said(node).is_ok_and(|said| said.standing == "settled")
+        && said(node).is_ok_and(|said| said.standing == StoreState::Settled)
 }
 
 /// A node whose disk is too small for the store's reserve, and then full or read-only, goes on, says so, and blocks no change.

@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::StoreState;
 use ringbeat_control::admin::{AdminAction, Operation, OperationReport};
 use ringbeat_lab::{Lab, Node, StartOptions, bench::failover::services::apply, lab::program};
 use serde::{Deserialize, Serialize};
@@ -82,7 +83,7 @@ fn open(ctx: &mut Ctx, release: &str) -> Result<()> {
     n1.wait_ready(PATIENCE)?;
     if release >= "0.3.0" {
         // The cluster was stopped, and would wait for n3.
-        wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+        wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
         ensure!(runs_on(&n1, "web")?.is_empty(), "the stop is forgotten");
         ringbeat(&n1, "property unset stop_all_resources", 0)?;
     }
@@ -121,7 +122,7 @@ fn record(ctx: &Ctx, release: &str, sample: &Path) -> Result<()> {
         node.start(&options)?;
     }
     all_up(&lab)?;
-    wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+    wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
     // The second change is long enough to be stored compressed, and in pieces.
     for lines in [1, 8000] {
         apply(&n1, &(CONFIGURATION.to_owned() + &"# a comment\n".repeat(lines)))?;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::StoreState;
 use ringbeat_lab::{
     Cut, Lab, LabSpec, Links, Node, StartOptions,
     bench::{failover::services::apply, prober::Prober},
@@ -85,7 +86,7 @@ fn rejoin(lab: &Lab) -> Result<()> {
     wait("no node is the sole survivor", || {
         let all =
             lab.nodes().map(|node| Ok(client(&node)?.state(None)?.standing)).collect::<Result<Vec<_>>>()?;
-        Ok(all.iter().all(|standing| standing == "settled"))
+        Ok(all.iter().all(|standing| *standing == StoreState::Settled))
     })?;
     // A change is acknowledged only after the stores have exchanged their roles.
     change(&lab.node("n1")?, "rejoined")
@@ -229,7 +230,7 @@ fn last_of_three(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("the majority goes on without n1, and is lost");
     lab.cut(&Cut::node("n1"))?;
-    wait("n1 has no quorum", || Ok(client(&n1)?.state(None)?.standing == "short of votes"))?;
+    wait("n1 has no quorum", || Ok(client(&n1)?.state(None)?.standing == StoreState::ShortOfVotes))?;
     for _ in 0..2 {
         n3.stop(LONG)?;
         start(&n3)?;

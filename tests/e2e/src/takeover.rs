@@ -1,6 +1,7 @@
 //! Prepared takeover of `address` resources, and `hot_standby`.
 
 use anyhow::{Result, ensure};
+use ringbeat_control::{FailoverPhase, RingState};
 use ringbeat_lab::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::failover::services::apply};
 
 use crate::{
@@ -92,12 +93,12 @@ fn without_a_ring(ctx: &mut Ctx) -> Result<()> {
     lab.crash("n1")?;
     all_answer(&lab)?;
     wait("n2 has the route", || has_route(&n2))?;
-    ensure!(status(&n2)?.ring.state != "operational", "a ring has formed");
+    ensure!(status(&n2)?.ring.state != RingState::Operational, "a ring has formed");
 
     ctx.step("the ring forms, and every member logs the move");
     shell(&n2, "nft delete table inet test")?;
     wait("n3 knows the holder", || {
-        Ok(runs_on(&n3, "six")?.contains(&"n2".to_owned()) && report(&n3)?.0.standing == "idle")
+        Ok(runs_on(&n3, "six")?.contains(&"n2".to_owned()) && report(&n3)?.0.standing == FailoverPhase::Idle)
     })?;
     ensure!(count(&n2, &ADDRESSES)? == 2 && count(&n3, &ADDRESSES)? == 0);
     ensure!(events(&n3)?.contains("n1 is lost; the failover was prepared"), "{}", events(&n3)?);

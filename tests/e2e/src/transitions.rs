@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, fs};
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_control::Client;
+use ringbeat_control::{Client, FailoverPhase, FencingOutcome};
 use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::failover::services::apply};
 use rustix::process::Signal;
@@ -93,7 +93,7 @@ pub(super) const TESTS: &[Test] = &[
 fn takes_over(lab: &Lab, node: &str) -> Result<()> {
     wait(&format!("{node} coordinates, and has something to do"), || {
         let (report, _) = report(&lab.node(node)?)?;
-        Ok(report.coordinator.as_deref() == Some(node) && report.standing == "working")
+        Ok(report.coordinator.as_deref() == Some(node) && report.standing == FailoverPhase::Working)
     })
 }
 
@@ -363,7 +363,7 @@ fn killed_amid_a_fencing(ctx: &mut Ctx) -> Result<()> {
     for node in [&n1, &n2] {
         wait("all tell that n1 is at it", || {
             let mut told = report(node)?.0.fencings.into_iter();
-            Ok(told.any(|it| it.node == "n5" && it.by == "n1" && it.outcome == "pending"))
+            Ok(told.any(|it| it.node == "n5" && it.by == "n1" && it.outcome == FencingOutcome::Pending))
         })?;
     }
     ensure!(Client::connect(&n2.socket()?)?.turn_on("n5", "too early").is_err(), "it is turned on meanwhile");

@@ -6,6 +6,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::RingState;
 use ringbeat_core::protocol::Versions;
 use ringbeat_lab::{
     Lab, LabSpec, Node, StartOptions,
@@ -88,7 +89,7 @@ fn one_at_a_time(ctx: &mut Ctx) -> Result<()> {
         let spoken = if done + 1 == nodes.len() { Versions::OWN.newest.into() } else { 8 };
         wait(&format!("all speak version {spoken}"), || {
             let all = nodes.iter().map(status).collect::<Result<Vec<_>>>()?;
-            Ok(all.iter().all(|it| it.ring.state == "operational" && it.ring.protocol == spoken))
+            Ok(all.iter().all(|it| it.ring.state == RingState::Operational && it.ring.protocol == spoken))
         })?;
         let hint =
             status(node)?.warnings.iter().any(|warning| warning.contains("finish the rolling upgrade"));

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
 use anyhow::{Result, ensure};
-use ringbeat_control::EventRecord;
+use ringbeat_control::{EventRecord, FailoverPhase};
 use ringbeat_lab::{LabSpec, bench::failover::services::apply};
 
 use crate::{
@@ -96,7 +96,9 @@ fn reload(ctx: &mut Ctx, agent: &str) -> Result<()> {
         )
     };
     apply(&n1, &desired("one", "first"))?;
-    wait("it runs", || Ok(runs_on(&n1, "dummy")?.len() == 1 && report(&n1)?.0.standing == "idle"))?;
+    wait("it runs", || {
+        Ok(runs_on(&n1, "dummy")?.len() == 1 && report(&n1)?.0.standing == FailoverPhase::Idle)
+    })?;
     // What an agent can take over is asked for once its resource runs: the command asks, too, before anything changes.
     let since = |last: u64| -> Result<Vec<EventRecord>> {
         let events = client(&n1)?.events(Some(last), None)?;

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::StoreState;
 use ringbeat_core::policy::{
     desired::RESOURCES_MAX,
     status::{NodeState, NodeStatus},
@@ -115,7 +116,7 @@ fn small(ctx: &mut Ctx) -> Result<()> {
         wait("it has the last change", || Ok(client(&n2)?.state(None)?.value == Some(longest(8))));
     if caught_up.is_err() {
         let state = client(&n2)?.state(None)?;
-        let is_lost = state.standing == "settled" && state.value != Some(longest(8));
+        let is_lost = state.standing == StoreState::Settled && state.value != Some(longest(8));
         ensure!(!is_lost, Broken(format!("an acknowledged change is lost: n2 has {:?}", state.version)));
     }
     caught_up?;

@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringbeat_control::{BuildReport, Event, NodeBuild};
+use ringbeat_control::{Event, NodeBuild};
 use ringbeat_core::failover::Ended;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::mutation::Mutation;
@@ -200,11 +200,6 @@ impl FailoverNode {
     /// The jobs whose outcomes are awaited.
     pub const fn jobs(&self) -> &JobTable {
         &self.jobs
-    }
-
-    /// The build of each member.
-    pub fn builds(&self) -> BuildReport {
-        self.health.builds(&self.controller)
     }
 
     /// What reports are made of. `version` names the last change of the configuration's text.

@@ -1,12 +1,11 @@
 //! The checks of a snapshot: quorum, nodes, resources and fencing.
 
 use ringbeat_config::Config;
-use ringbeat_control::{ClusterSnapshot, HealthLevel, MemberState, NodeSnapshot, Problem};
+use ringbeat_control::{ClusterSnapshot, HealthLevel, MemberState, NodeSnapshot, PeerStanding, Problem};
 
 use super::reachability::{isolation, ports, ring_ports, slow_link};
 use super::{Finding, Health};
 use crate::snapshot::{CLUSTER_STOPPED, cut_off_peer};
-use crate::states::{PeerState, is_up, peer_state};
 
 /// Resources that get a finding of their own. The snapshot's problems count the rest.
 const RESOURCES_MAX: usize = 20;
@@ -40,9 +39,9 @@ fn is_waiting(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> bool {
     let is_alike = |version| version == status.config_version;
     node.id == status.node_id
         || status.view.is_none()
-            && peers().any(|peer| !is_up(peer))
+            && peers().any(|peer| !peer.is_up())
             && peers()
-                .any(|peer| peer.id == node.id && is_up(peer) && peer.config_version.is_none_or(is_alike))
+                .any(|peer| peer.id == node.id && peer.is_up() && peer.config_version.is_none_or(is_alike))
 }
 
 fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> Finding {
@@ -56,26 +55,26 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
         return Finding::new("nodes", Health::Warning, found, format!("repair that port of {}", fault.node));
     }
     let start = format!("run `systemctl start ringbeatd` on {name}");
-    let state = peer.map_or(Some(PeerState::Unknown), |peer| peer_state(&peer.state));
+    let state = peer.map_or(PeerStanding::NeverHeard, |peer| peer.state);
     // After a fencing, the detector may still hold the state that led to it.
     let is_fenced: bool = node.state == MemberState::Fenced;
     let (health, found, advice) = match state {
-        Some(PeerState::Left | PeerState::Leaving) => (
+        PeerStanding::Left | PeerStanding::Leaving => (
             Health::Warning,
             "was shut down cleanly".to_owned(),
             format!("{start}, or power it on if it is off"),
         ),
-        Some(PeerState::Gone) if !is_fenced => (
+        PeerStanding::Gone if !is_fenced => (
             Health::Bad,
             "is up, but its daemon exited".to_owned(),
             format!("read `journalctl -u ringbeatd` there, then {start}"),
         ),
-        Some(PeerState::Stalled | PeerState::Failed) if !is_fenced => (
+        PeerStanding::Stalled | PeerStanding::Failed if !is_fenced => (
             Health::Bad,
             "is up, but its daemon is stalled".to_owned(),
             format!("check CPU, memory and disks on {name}"),
         ),
-        Some(PeerState::Up | PeerState::Handover) => match peer.and_then(|peer| peer.config_version) {
+        PeerStanding::Up | PeerStanding::Handover => match peer.and_then(|peer| peer.config_version) {
             Some(theirs) if theirs != snapshot.status.config_version => (
                 Health::Bad,
                 format!(
@@ -101,7 +100,7 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
                 "`ringbeat why {name}` shows the cause; fix it, then power {name} on; if it is on, check its daemon and its links"
             ),
         ),
-        Some(PeerState::Unknown) => {
+        PeerStanding::NeverHeard => {
             let advice = format!(
                 "check its power, and {start}; if it runs, check the cables, the authkey, that UDP port {} is open, and its CPU and memory",
                 ports(&snapshot.links)

@@ -1,31 +1,31 @@
 //! The checks of the links' hooks, and of a bond below them.
 
-use ringbeat_control::{BondReport, DatapathHook, DetailedLinkReport, LinkState};
+use ringbeat_control::{BondReport, DatapathHook, LinkReport, LinkState};
 
 use super::{Finding, Health};
 
 const CHECK: &str = "datapath";
 
 /// The hook of each link that has no problem with it, and the reason.
-pub(super) fn choices(links: &[DetailedLinkReport]) -> impl Iterator<Item = Finding> {
+pub(super) fn choices(links: &[LinkReport]) -> impl Iterator<Item = Finding> {
     usable(links).filter(|link| advice(link).is_none()).map(|link| Finding::good(CHECK, describe(link)))
 }
 
-pub(super) fn problems(links: &[DetailedLinkReport]) -> impl Iterator<Item = Finding> {
+pub(super) fn problems(links: &[LinkReport]) -> impl Iterator<Item = Finding> {
     let warning = |link| Some(Finding::new(CHECK, Health::Warning, describe(link), advice(link)?));
     usable(links).filter_map(warning).chain(slow_bond(links))
 }
 
-fn usable(links: &[DetailedLinkReport]) -> impl Iterator<Item = &DetailedLinkReport> {
+fn usable(links: &[LinkReport]) -> impl Iterator<Item = &LinkReport> {
     links.iter().filter(|link| link.state == LinkState::Up)
 }
 
-fn describe(link: &DetailedLinkReport) -> String {
+fn describe(link: &LinkReport) -> String {
     let verb = if link.fallback.is_some() { "" } else { "uses " };
     format!("link {} ({}) {verb}{}", link.id, link.interface, link.choice())
 }
 
-fn advice(link: &DetailedLinkReport) -> Option<String> {
+fn advice(link: &LinkReport) -> Option<String> {
     let hook: DatapathHook = link.datapath.hook;
     if link.datapath.is_postponed {
         return Some(
@@ -53,13 +53,13 @@ fn advice(link: &DetailedLinkReport) -> Option<String> {
 }
 
 /// A bond's failover is harmless if another link is independent of that bond, or if one link's timeout covers it.
-fn slow_bond(links: &[DetailedLinkReport]) -> Option<Finding> {
+fn slow_bond(links: &[LinkReport]) -> Option<Finding> {
     let bond: &BondReport = usable(links).next()?.datapath.bond.as_ref()?;
     if bond.failover_ms() == 0 {
         let found = format!("bond {} has no link monitor, so it keeps using a dead member", bond.name);
         return Some(Finding::new("bond", Health::Warning, found, "set the bond's option miimon"));
     }
-    let is_lost = |link: &DetailedLinkReport| {
+    let is_lost = |link: &LinkReport| {
         link.datapath.bond.as_ref() == Some(bond)
             && link.deadline_us.saturating_sub(link.interval_us) / 1000 <= bond.failover_ms()
     };

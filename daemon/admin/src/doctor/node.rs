@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use ringbeat_control::{
-    Client, ClientError, DetailedLinkReport, EdgeState, Event, EventLogReport, EventRecord, LinkState,
-    LinkUpCause, Request, Stats, Status,
+    Client, ClientError, EdgeState, Event, EventLogReport, EventRecord, LinkReport, LinkState, LinkUpCause,
+    Request, Stats, Status,
 };
 
 use super::login_sessions::session_findings;
@@ -30,7 +30,7 @@ pub struct NodeCheck {
     /// Its status.
     pub status: Status,
     /// Its links at the start and at the end of the window.
-    pub(super) links: [Vec<DetailedLinkReport>; 2],
+    pub(super) links: [Vec<LinkReport>; 2],
     stats: Stats,
     recent: Vec<EventRecord>,
     log: EventLogReport,
@@ -44,9 +44,9 @@ impl NodeCheck {
     /// # Errors
     /// The daemon does not answer.
     pub fn take(client: &mut Client) -> Result<Self, ClientError> {
-        let before = client.detailed_links()?;
+        let before = client.link()?;
         std::thread::sleep(WINDOW);
-        let links: [Vec<DetailedLinkReport>; 2] = [before, client.detailed_links()?];
+        let links: [Vec<LinkReport>; 2] = [before, client.link()?];
         let events: Vec<EventRecord> = client.events(None, None)?;
         let check =
             Self::new(client.status()?, links, client.stats()?, events, Timestamp::now().as_millisecond());
@@ -67,7 +67,7 @@ impl NodeCheck {
     /// From a daemon's answers alone. `links` are those at the start and at the end of the window.
     pub fn new(
         status: Status,
-        links: [Vec<DetailedLinkReport>; 2],
+        links: [Vec<LinkReport>; 2],
         stats: Stats,
         mut recent: Vec<EventRecord>,
         wall_ms: i64,
@@ -123,7 +123,7 @@ impl NodeCheck {
 
     /// A witness needs no second link, because its loss alone costs no quorum.
     fn redundancy(&self) -> Option<Finding> {
-        let links: &[DetailedLinkReport] = &self.links[1];
+        let links: &[LinkReport] = &self.links[1];
         if self.witnesses.contains(&self.status.node_name) {
             return (links.len() == 1)
                 .then(|| Finding::good("links", "one link, which is enough for a witness"));
@@ -145,19 +145,14 @@ impl NodeCheck {
 
     /// What should be equal on all nodes, though members may differ in it.
     fn settings(&self) -> String {
-        let link = |link: &DetailedLinkReport| {
+        let link = |link: &LinkReport| {
             format!(", link {}: {} heartbeats of {} µs", link.id, link.count, link.interval_us)
         };
         let links: String = self.links[1].iter().map(link).collect();
         format!("Ringbeat {}, link_mode {}{links}", self.status.version, self.status.ring.link_mode)
     }
 
-    fn check_link(
-        &self,
-        before: &DetailedLinkReport,
-        link: &DetailedLinkReport,
-        findings: &mut Vec<Finding>,
-    ) {
+    fn check_link(&self, before: &LinkReport, link: &LinkReport, findings: &mut Vec<Finding>) {
         let name = format!("link {} ({})", link.id, link.interface);
         let mut warn = |check: &str, found: String, advice: &str| {
             findings.push(Finding::new(check, Health::Warning, found, advice))
@@ -216,7 +211,7 @@ impl NodeCheck {
     }
 
     /// The outages of a link that are over. A peer's restart is none.
-    fn past_outages(&self, link: &DetailedLinkReport) -> Vec<Finding> {
+    fn past_outages(&self, link: &LinkReport) -> Vec<Finding> {
         let name: String = format!("link {} ({})", link.id, link.interface);
         let count = |kind: Event, peer: u8| {
             let events =

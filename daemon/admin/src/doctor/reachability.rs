@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use ringbeat_config::Config;
-use ringbeat_control::{ClusterSnapshot, LinkReport, PeerReport};
+use ringbeat_control::{ClusterSnapshot, LinkReport, PeerReport, PeerStanding};
 
 use super::{Finding, Health};
-use crate::states::{PeerState, peer_state};
 
 fn is_silent(peer: &PeerReport) -> bool {
-    matches!(peer_state(&peer.state), Some(PeerState::Down | PeerState::Unknown))
+    matches!(peer.state, PeerStanding::Down | PeerStanding::NeverHeard)
 }
 
 /// The heartbeat ports, each once.

@@ -5,11 +5,10 @@ use ringbeat_core::policy::desired::Moment;
 
 use super::{Finding, Health};
 use crate::outlook::short_list;
-use crate::snapshot::SnapshotDetails;
 
 /// One finding for each effect of each member's loss, and one for the last drill.
-pub fn readiness_findings(snapshot: &ClusterSnapshot, details: &SnapshotDetails) -> Vec<Finding> {
-    let (mut findings, forecasts) = (Vec::new(), &details.readiness);
+pub fn readiness_findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+    let (mut findings, forecasts) = (Vec::new(), &snapshot.readiness);
     let members = snapshot.nodes.iter().filter(|node| node.state.is_member() && !forecasts.is_empty());
     for node in members.map(|node| &node.name) {
         let row = |health: Health, text: &str, advice: &str| {
@@ -30,7 +29,7 @@ pub fn readiness_findings(snapshot: &ClusterSnapshot, details: &SnapshotDetails)
     if let Some(last) = findings.iter_mut().rfind(|it| it.health != Health::Good && it.advice.is_empty()) {
         "remove the cause; `ringbeat explain NAME` shows a resource's scores".clone_into(&mut last.advice);
     }
-    findings.extend(drill_finding(details));
+    findings.extend(drill_finding(snapshot));
     if forecasts.iter().any(|forecast| !forecast.effects.is_empty()) {
         let found: &str = "untested: whether each node's firewall and traffic control let clients through";
         findings.push(Finding::new(
@@ -43,19 +42,19 @@ pub fn readiness_findings(snapshot: &ClusterSnapshot, details: &SnapshotDetails)
     findings
 }
 
-fn drill_finding(details: &SnapshotDetails) -> Option<Finding> {
-    let has_untested = details.readiness.iter().flat_map(|it| &it.effects).any(|it| !it.untested.is_empty());
+fn drill_finding(snapshot: &ClusterSnapshot) -> Option<Finding> {
+    let has_untested = snapshot.readiness.iter().flat_map(|it| &it.effects).any(|it| !it.untested.is_empty());
     let advice = if has_untested {
         "`ringbeat cluster drill` tests failovers, and interrupts the resources"
     } else {
         ""
     };
-    let Some(last) = details.drills.last() else {
+    let Some(last) = snapshot.drills.last() else {
         return has_untested.then(|| Finding::new("drill", Health::Good, "none has been run", advice));
     };
     let since = if last.outdated { "the configuration has changed since" } else { "with this configuration" };
     let found = format!("last run {}, {since}", Moment(last.time_ms / 1000));
-    let failed = details.drills.iter().filter(|it| !it.passed && it.outdated == last.outdated);
+    let failed = snapshot.drills.iter().filter(|it| !it.passed && it.outdated == last.outdated);
     let failed = short_list(failed.map(|it| it.name()).collect());
     Some(if failed.is_empty() {
         Finding::new("drill", Health::Good, found, advice)

@@ -4,10 +4,11 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ringbeat_control::LossForecast;
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
 
-use super::{Forecaster, LossForecast, MembershipFacts, StandbyFacts};
+use super::{Forecaster, MembershipFacts, StandbyFacts};
 
 /// One snapshot begins no further forecast after this time. The next one goes on with the oldest.
 const BUDGET: Duration = Duration::from_millis(300);

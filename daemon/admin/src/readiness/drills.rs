@@ -1,13 +1,11 @@
 //! The results of drills, and what no check or drill has tested.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
 
 use ringbeat_common::limits::NODES_MAX;
+use ringbeat_control::{DrillRecord, LossForecast, LossOutcome};
 use ringbeat_core::policy::desired::{Desired, Kind, NotifyState, OperationKind, OperationPhase};
-use serde::{Deserialize, Serialize};
 
-use super::{LossForecast, Outcome};
 use crate::outlook::short_list;
 use crate::resource_index::ResourceIndex;
 
@@ -17,52 +15,23 @@ pub fn configuration_digest(desired: &Desired) -> u32 {
     ringbeat_common::fnv::digest_32(&bytes)
 }
 
-/// The last result of one step of a drill.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DrillRecord {
-    /// The resource, group or clone that was moved; none for a fencing.
-    pub resource: Option<String>,
-    /// The node that was tested.
-    pub node: String,
-    /// When it began, in ms since 1970.
-    pub time_ms: u64,
-    /// The node has passed.
-    pub passed: bool,
-    /// The cluster configuration has changed since.
-    pub outdated: bool,
-    /// All resources that were to start on the node.
-    #[serde(skip)]
-    moved: BTreeSet<String>,
-}
-
-impl DrillRecord {
-    /// Those of a stored configuration, the oldest first.
-    pub fn all(configured: &Desired) -> Vec<Self> {
-        let digest = LazyCell::new(|| configuration_digest(configured));
-        let ended = configured
-            .notes
-            .operations
-            .iter()
-            .filter(|it| it.is_drill() && !it.is_silence() && it.phase.has_ended());
-        let records = ended.filter(|it| it.phase != OperationPhase::Cancelled).map(|it| Self {
-            resource: if let OperationKind::DrillMove(name) = &it.kind { Some(name.clone()) } else { None },
-            node: it.node.clone().unwrap_or_default(),
-            time_ms: it.id / NODES_MAX as u64,
-            passed: it.phase != OperationPhase::NotStarted,
-            outdated: it.digest != Some(*digest),
-            moved: it.running.clone(),
-        });
-        records.collect()
-    }
-
-    /// As in `the move of web to n2`.
-    pub fn name(&self) -> String {
-        match &self.resource {
-            Some(resource) => format!("the move of {resource} to {}", self.node),
-            None => format!("the fencing of {}", self.node),
-        }
-    }
+/// The drills of a stored configuration, the oldest first.
+pub fn drill_records(configured: &Desired) -> Vec<DrillRecord> {
+    let digest = LazyCell::new(|| configuration_digest(configured));
+    let ended = configured
+        .notes
+        .operations
+        .iter()
+        .filter(|it| it.is_drill() && !it.is_silence() && it.phase.has_ended());
+    let records = ended.filter(|it| it.phase != OperationPhase::Cancelled).map(|it| DrillRecord {
+        resource: if let OperationKind::DrillMove(name) = &it.kind { Some(name.clone()) } else { None },
+        node: it.node.clone().unwrap_or_default(),
+        time_ms: it.id / NODES_MAX as u64,
+        passed: it.phase != OperationPhase::NotStarted,
+        outdated: it.digest != Some(*digest),
+        moved: it.running.clone(),
+    });
+    records.collect()
 }
 
 /// Only a plain address can be checked completely without a start.
@@ -85,7 +54,7 @@ pub(crate) fn mark_untested(forecasts: &mut [LossForecast], desired: &Desired, d
     };
     for LossForecast { node: lost, effects, .. } in forecasts {
         for effect in effects {
-            let Outcome::Takeover { node, fenced, promoted, .. } = &effect.outcome else { continue };
+            let LossOutcome::Takeover { node, fenced, promoted, .. } = &effect.outcome else { continue };
             let open = effect
                 .all
                 .iter()

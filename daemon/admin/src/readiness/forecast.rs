@@ -3,13 +3,14 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_control::{LossEffect, LossForecast, LossOutcome};
 use ringbeat_core::policy::desired::{Desired, Fence, PlacementStrategy, Role};
 use ringbeat_core::policy::scene::beginning;
 use ringbeat_core::policy::status::{Instance, NodeState};
 use ringbeat_core::policy::{Status, exclusions, plan};
 
 use super::rehearsal::{Rehearsal, StepTime};
-use super::{LossEffect, LossForecast, MembershipFacts, Outcome, QuorumAfterLoss, StandbyFacts};
+use super::{MembershipFacts, QuorumAfterLoss, StandbyFacts};
 use crate::marks::{BAN, MOVE};
 use crate::outlook::named;
 use crate::resource_index::ResourceIndex;
@@ -48,7 +49,7 @@ impl<'a> Forecaster<'a> {
     pub fn forecast(&self, loss: &QuorumAfterLoss) -> LossForecast {
         let after = Rehearsal::new(self.desired, self.facts, self.settled.clone());
         let after = after.without(loss, self.membership.is_two_node).finish();
-        let mut outcomes: BTreeMap<Outcome, Vec<String>> = BTreeMap::new();
+        let mut outcomes: BTreeMap<LossOutcome, Vec<String>> = BTreeMap::new();
         for (name, outcome) in
             self.of_addresses(loss, &after).into_iter().chain(self.of_resources(loss, &after))
         {
@@ -68,8 +69,8 @@ impl<'a> Forecaster<'a> {
         LossForecast { node: loss.node.clone(), ready, effects, delay }
     }
 
-    fn of_addresses(&self, loss: &QuorumAfterLoss, after: &Rehearsal<'_>) -> Vec<(String, Outcome)> {
-        let outage = |reason: &str| Outcome::Outage { reason: reason.to_owned() };
+    fn of_addresses(&self, loss: &QuorumAfterLoss, after: &Rehearsal<'_>) -> Vec<(String, LossOutcome)> {
+        let outage = |reason: &str| LossOutcome::Outage { reason: reason.to_owned() };
         let outcomes = self.membership.addresses.iter().filter_map(|held| {
             let outcome = match (quorum_reason(after), &held.successor) {
                 (Some(reason), _) => outage(reason),
@@ -83,7 +84,7 @@ impl<'a> Forecaster<'a> {
         outcomes.collect()
     }
 
-    fn of_resources(&self, loss: &QuorumAfterLoss, after: &Rehearsal<'_>) -> Vec<(String, Outcome)> {
+    fn of_resources(&self, loss: &QuorumAfterLoss, after: &Rehearsal<'_>) -> Vec<(String, LossOutcome)> {
         let then = self.service(&after.status);
         let excluded = LazyCell::new(|| exclusions(self.desired, &after.status));
         let pinned = LazyCell::new(|| self.pinned_to(&loss.node));
@@ -96,14 +97,14 @@ impl<'a> Forecaster<'a> {
                     let at: StepTime = *after.starts.get(&(name.clone(), node.clone()))?;
                     match (self.failing_check(name, node), &ring_block) {
                         (Some(why), _) => {
-                            Outcome::Outage { reason: format!("it would start on {node}, where {why}") }
+                            LossOutcome::Outage { reason: format!("it would start on {node}, where {why}") }
                         }
-                        (None, Some(reason)) => Outcome::Outage { reason: reason.clone() },
+                        (None, Some(reason)) => LossOutcome::Outage { reason: reason.clone() },
                         (None, None) => self.takeover(node, at, *role_then),
                     }
                 }
-                None if pinned.contains(name) => Outcome::Pinned,
-                rest => Outcome::Outage { reason: self.reason(name, rest.is_some(), after, &excluded) },
+                None if pinned.contains(name) => LossOutcome::Pinned,
+                rest => LossOutcome::Outage { reason: self.reason(name, rest.is_some(), after, &excluded) },
             };
             Some((named(name, key.1), outcome))
         });
@@ -142,9 +143,9 @@ impl<'a> Forecaster<'a> {
         Some(format!("the {kind} {check} fails"))
     }
 
-    fn takeover(&self, node: &str, at: StepTime, role: Role) -> Outcome {
+    fn takeover(&self, node: &str, at: StepTime, role: Role) -> LossOutcome {
         let after_ms = at.ms.saturating_add(self.membership.detection_ms);
-        Outcome::Takeover {
+        LossOutcome::Takeover {
             node: node.to_owned(),
             after_ms,
             promoted: role == Role::Promoted,

@@ -65,19 +65,3 @@ pub struct NetworkFaults {
     /// Address conflicts and missing gates.
     pub warnings: Vec<String>,
 }
-
-/// How often a node has restarted a service in place since its last start by the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ServiceRestarts {
-    /// The service.
-    pub resource: String,
-    /// Its node.
-    pub node: String,
-    /// The number of restarts.
-    pub count: u64,
-    /// When its process last ended, in ms since 1970.
-    pub time_ms: u64,
-    /// How it ended.
-    pub exit: String,
-}

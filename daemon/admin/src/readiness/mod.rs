@@ -15,20 +15,18 @@ mod start_test;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
-use ringbeat_control::FenceDeviceReport;
+use ringbeat_control::{FenceDeviceReport, ServiceRestarts};
 use ringbeat_core::membership::Membership;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::migration::EngineState;
-use serde::{Deserialize, Serialize};
 
 pub use self::cache::ReadinessCache;
 pub(crate) use self::drills::mark_untested;
-pub use self::drills::{DrillRecord, configuration_digest};
+pub use self::drills::{configuration_digest, drill_records};
 pub use self::fencing::{FenceMethod, fence_method};
 pub use self::forecast::Forecaster;
-pub use self::hosts::{HostFaults, NetworkFaults, ResourceFault, ResourceFaultKind, ServiceRestarts};
+pub use self::hosts::{HostFaults, NetworkFaults, ResourceFault, ResourceFaultKind};
 pub use self::shadow::{ShadowCluster, awaits_checks};
 pub use self::start_test::StartTest;
 
@@ -131,85 +129,6 @@ impl MembershipFacts {
             addresses: addresses.collect(),
             is_two_node: quorum.rule().two_node,
             detection_ms: timeout_us.max(u64::from(view.lease_us()) * 5 / 4).div_ceil(1000),
-        }
-    }
-}
-
-/// What the loss of one node would do.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct LossForecast {
-    /// The lost node.
-    pub node: String,
-    /// No effect is an outage.
-    pub ready: bool,
-    /// Resources that stay as they are have none.
-    pub effects: Vec<LossEffect>,
-    /// A start that would be tried first, and fail. The times of the effects leave it out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub delay: Option<String>,
-}
-
-/// Resources with the same outcome.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LossEffect {
-    /// The first of them.
-    pub resources: Vec<String>,
-    /// How many more there are.
-    pub omitted: usize,
-    /// All of them.
-    #[serde(skip)]
-    all: Vec<String>,
-    /// The steps of a takeover that no check covers, and no drill with this configuration.
-    #[serde(default)]
-    pub untested: Vec<String>,
-    /// What would become of them.
-    #[serde(flatten)]
-    pub outcome: Outcome,
-}
-
-/// What would become of a resource.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(tag = "outcome", rename_all = "snake_case")]
-#[expect(missing_docs, reason = "each variant explains its fields")]
-pub enum Outcome {
-    /// It would run nowhere, or have no promoted instance.
-    Outage { reason: String },
-    /// It would start or be promoted on `node`. `after_ms` leaves out the run time of agents, and of a fence device if `fenced`.
-    Takeover { node: String, after_ms: u64, promoted: bool, fenced: bool },
-    /// It would stop, because the configuration allows it no other node.
-    Pinned,
-}
-
-impl LossEffect {
-    /// Whether the resources would be down against the configuration's intent.
-    pub const fn is_outage(&self) -> bool {
-        matches!(self.outcome, Outcome::Outage { .. })
-    }
-}
-
-impl fmt::Display for LossEffect {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.resources.join(", "))?;
-        if self.omitted > 0 {
-            write!(out, " and {} more", self.omitted)?;
-        }
-        match &self.outcome {
-            Outcome::Outage { reason } => write!(out, " would be down: {reason}"),
-            Outcome::Pinned => out.write_str(" would stop, as no other node is allowed"),
-            Outcome::Takeover { node, after_ms, promoted, fenced } => {
-                write!(out, " would {} on {node} after ", if *promoted { "be promoted" } else { "start" })?;
-                match after_ms {
-                    ..1000 => write!(out, "{after_ms} ms")?,
-                    _ => write!(out, "{:.1} s", *after_ms as f64 / 1e3)?,
-                }
-                out.write_str(if *fenced { " and fencing" } else { "" })?;
-                if self.untested.is_empty() {
-                    Ok(())
-                } else {
-                    write!(out, "; untested: {}", self.untested.join(", and "))
-                }
-            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Builds a [`ClusterSnapshot`] from the values that the daemon's threads hand out.
 
-mod details;
+mod checks;
 mod event_counter;
 pub mod metrics;
 mod problems;
@@ -10,21 +10,19 @@ use std::collections::BTreeMap;
 
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{
-    ClientNetworkFault, ClientNetworkState, ClusterSnapshot, ConfigurationSnapshot, FailoverReport,
-    FailoverSnapshot, HealthLevel, InstanceSnapshot, InstanceState, LinkReport, LocationSnapshot,
-    MemberState, NodeSnapshot, PeerReport, PeerTimings, QuorumNode, QuorumReport, ResourceSnapshot,
-    StateReport, Stats,
+    ClientNetworkFault, ClientNetworkState, ClusterSnapshot, ConfigurationSnapshot, FailoverPhase,
+    FailoverReport, FailoverSnapshot, FencingOutcome, HealthLevel, InstanceSnapshot, InstanceState,
+    LinkReport, LocationSnapshot, MemberState, NodeSnapshot, PeerReport, PeerStanding, PeerTimings,
+    QuorumNode, QuorumReport, ResourceSnapshot, StateReport, Stats,
 };
 use ringbeat_core::policy::desired::{Desired, Kind, Location};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::status::{NodeState, Status};
 
-pub use self::details::{FullSnapshot, SnapshotDetails};
 pub use self::event_counter::EventCounter;
 use crate::overview::{self, Overview, Row, Stale};
 use crate::readiness::{MembershipFacts, ReadinessCache, StandbyFacts};
 use crate::resource_index::ResourceIndex;
-use crate::states::{FailoverPhase, FencingOutcome, PeerState, is_up, peer_state};
 
 /// Begins the problem `resources_stopped` after `ringbeat cluster stop`.
 pub(crate) const CLUSTER_STOPPED: &str = "the cluster is stopped";
@@ -48,8 +46,6 @@ pub struct NodeSample {
     pub membership: MembershipFacts,
     /// The operations that are under way, or need a person.
     pub operations: Vec<OperationReport>,
-    /// See [`SnapshotDetails::hooks`].
-    pub hooks: std::collections::BTreeMap<String, String>,
 }
 
 /// Everything that a snapshot is built from.
@@ -76,22 +72,21 @@ pub struct SnapshotInputs<'a> {
 }
 
 /// Builds the snapshot. This runs the planner, so keep it off the real-time threads.
-pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (ClusterSnapshot, SnapshotDetails) {
+pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> ClusterSnapshot {
     let SnapshotInputs { time_ms, node, store, mut report, fencing_error, desired, status, events, facts } =
         inputs;
-    let NodeSample { status: daemon, quorum, peers, links, stats, timings, membership, operations, hooks } =
-        node;
+    let NodeSample { status: daemon, quorum, peers, links, stats, timings, membership, operations } = node;
     let stale = Stale::of(quorum.quorate, &store);
     let configuration = configuration(store, desired);
     let empty = Desired::default();
     let desired = desired.unwrap_or(&empty);
-    let phase = FailoverPhase::of(&report.standing);
+    let phase = report.standing;
     // A blank status says nothing about absent nodes, and without a ring the status is that of an earlier view.
     let status = status.filter(|_| report.version.is_some() && phase != FailoverPhase::Apart);
     let plan = status.as_ref().map(|status| plan(desired, status));
     if let (Some(status), Some(plan), FailoverPhase::Working) = (&status, &plan, phase) {
         if overview::is_idle(status, || plan) {
-            report.standing = FailoverPhase::Idle.to_string();
+            report.standing = FailoverPhase::Idle;
         } else {
             report.trouble = report.trouble.or(fencing_error);
         }
@@ -118,29 +113,22 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
     if quorum.quorate {
         failover.resources.iter_mut().for_each(forget_recovered);
     }
-    let mut details = if failover.known && quorum.quorate {
-        let blank = Status::default();
-        let status = status.as_ref().unwrap_or(&blank);
-        SnapshotDetails::new(desired, status, cache.update(desired, status, &facts, &membership))
-    } else {
-        SnapshotDetails::default()
-    };
     // A new cluster has no view until all its nodes are heard.
-    let is_forming: bool = daemon.view.is_none() && peers.iter().any(|peer| !peer.own && !is_up(peer));
+    let is_forming: bool = daemon.view.is_none() && peers.iter().any(|peer| !peer.own && !peer.is_up());
     let is_heard = |id: u8| {
         let is_alike = |version: u64| version == daemon.config_version;
         peers.iter().any(|peer| {
-            peer.id == id && (peer.own || is_up(peer) && peer.config_version.is_none_or(is_alike))
+            peer.id == id && (peer.own || peer.is_up() && peer.config_version.is_none_or(is_alike))
         })
     };
     let nodes = quorum.nodes.iter().map(|node| {
-        let peer = peers.iter().find(|peer| peer.id == node.id).and_then(|peer| peer_state(&peer.state));
+        let peer = peers.iter().find(|peer| peer.id == node.id).map(|peer| peer.state);
         let mut node = member(node, peer, desired, status.as_ref());
         if is_forming && is_heard(node.id) {
             node.state = MemberState::Pending;
         }
         // Such a node has not shut down, although the members may have nothing to recover from it.
-        let has_left = matches!(peer, Some(PeerState::Left | PeerState::Leaving));
+        let has_left = matches!(peer, Some(PeerStanding::Left | PeerStanding::Leaving));
         let is_parted = is_heard(node.id) || node.witness && !has_left;
         if node.state == MemberState::Offline && is_parted && first_cut_off(&daemon).is_some() {
             node.state = MemberState::Lost;
@@ -151,16 +139,17 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         let joined_ms = events.joined_ms(&node.name);
         let was_fenced = failover.fencings.iter().any(|fencing| {
             fencing.node == node.name
-                && FencingOutcome::of(&fencing.outcome) == FencingOutcome::Done
+                && fencing.outcome == FencingOutcome::Done
                 // The time of a fencing can be up to a second early.
                 && fencing.time_ms + 1000 >= joined_ms
         });
-        if node.state == MemberState::Offline && peer != Some(PeerState::Left) && was_fenced {
+        if node.state == MemberState::Offline && peer != Some(PeerStanding::Left) && was_fenced {
             node.state = MemberState::Fenced;
         }
         node
     });
     let nodes: Vec<NodeSnapshot> = nodes.collect();
+    let hooks = links.iter().map(|link| (link.id.to_string(), link.datapath.hook.to_string())).collect();
     let mut snapshot = ClusterSnapshot {
         time_ms,
         health: HealthLevel::Ok,
@@ -175,12 +164,22 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         stats,
         timings,
         events: events.totals.clone(),
+        readiness: Vec::new(),
+        drills: Vec::new(),
+        tracks: BTreeMap::new(),
+        pings: BTreeMap::new(),
+        restarts: facts.restarts.clone(),
+        claims: BTreeMap::new(),
+        operations,
+        hooks,
     };
-    (details.operations, details.hooks) = (operations, hooks);
-    details.restarts.clone_from(&facts.restarts);
-    snapshot.problems = problems::find(&snapshot, &details, &facts, desired);
+    if snapshot.failover.known && snapshot.quorum.quorate {
+        let status: Status = status.unwrap_or_default();
+        checks::add(&mut snapshot, desired, &status, cache.update(desired, &status, &facts, &membership));
+    }
+    snapshot.problems = problems::find(&snapshot, &facts, desired);
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);
-    (snapshot, details)
+    snapshot
 }
 
 /// Whether two snapshots differ in more than times, measurements and counters.
@@ -258,7 +257,7 @@ pub(crate) fn cut_off_peer<'a>(
     snapshot: &'a ClusterSnapshot,
     node: &NodeSnapshot,
 ) -> Option<&'a ClientNetworkFault> {
-    let is_heard = snapshot.peers.iter().any(|peer| peer.id == node.id && is_up(peer));
+    let is_heard = snapshot.peers.iter().any(|peer| peer.id == node.id && peer.is_up());
     let fault = first_cut_off(&snapshot.status)?;
     let is_own_fault = fault.node == snapshot.status.node_name && node.witness;
     (node.state == MemberState::Lost && (is_heard || is_own_fault)).then_some(fault)
@@ -267,7 +266,7 @@ pub(crate) fn cut_off_peer<'a>(
 /// `peer` is the failure detector's state of the node.
 fn member(
     node: &QuorumNode,
-    peer: Option<PeerState>,
+    peer: Option<PeerStanding>,
     desired: &Desired,
     status: Option<&Status>,
 ) -> NodeSnapshot {
@@ -280,7 +279,7 @@ fn member(
         (true, Some(_)) => MemberState::Pending,
         (false, Some(NodeState::Unclean | NodeState::Online | NodeState::Pending)) => MemberState::Lost,
         (false, Some(NodeState::Unseen)) => MemberState::Unseen,
-        (false, None) if peer == Some(PeerState::Unknown) => MemberState::Unseen,
+        (false, None) if peer == Some(PeerStanding::NeverHeard) => MemberState::Unseen,
         (false, None | Some(NodeState::Offline)) => MemberState::Offline,
     };
     NodeSnapshot {

@@ -6,13 +6,11 @@ use ringbeat_control::HealthLevel::{Critical, Warning};
 use ringbeat_control::admin::OperationKind;
 use ringbeat_control::{
     ClientNetworkState, ClusterSnapshot, DaemonState, EdgeState, HealthLevel, InstanceState, LinkState,
-    MemberState, NodeSnapshot, Problem, ResourceSnapshot,
+    LossForecast, MemberState, NodeSnapshot, Problem, ResourceSnapshot, RingState, StoreState,
 };
 use ringbeat_core::policy::desired::Desired;
 
-use super::SnapshotDetails;
-use crate::readiness::{LossForecast, ResourceFaultKind, StandbyFacts};
-use crate::states::{RingState, StoreState, is_pending};
+use crate::readiness::{ResourceFaultKind, StandbyFacts};
 
 /// A problem lists at most this many names, so that it stays one line.
 const NAMES_MAX: usize = 5;
@@ -46,17 +44,12 @@ impl ProblemList {
 }
 
 /// All problems, critical ones first.
-pub(super) fn find(
-    snapshot: &ClusterSnapshot,
-    details: &SnapshotDetails,
-    facts: &StandbyFacts,
-    desired: &Desired,
-) -> Vec<Problem> {
+pub(super) fn find(snapshot: &ClusterSnapshot, facts: &StandbyFacts, desired: &Desired) -> Vec<Problem> {
     let mut list = ProblemList::default();
     cluster(snapshot, &mut list);
-    details.operations.iter().for_each(|it| list.add(Warning, "operation_pending", it.line()));
+    snapshot.operations.iter().for_each(|it| list.add(Warning, "operation_pending", it.line()));
     if desired.cluster.stop_all_resources {
-        let mut kinds = details.operations.iter().map(|it| it.kind);
+        let mut kinds = snapshot.operations.iter().map(|it| it.kind);
         let is_operation =
             kinds.any(|it| matches!(it, OperationKind::StopCluster | OperationKind::StartCluster));
         let cause = if is_operation { super::CLUSTER_STOPPED } else { "stop_all_resources is set" };
@@ -68,10 +61,10 @@ pub(super) fn find(
     former_engines(facts, &mut list);
     let full: Vec<String> = facts.full_disks.iter().map(|(node, path)| format!("{node} ({path})")).collect();
     list.add_all(Warning, "disk_full", "disk full", full.iter());
-    if details.operations.iter().all(|it| it.kind != OperationKind::Trial) {
+    if snapshot.operations.iter().all(|it| it.kind != OperationKind::Trial) {
         resources(snapshot, &mut list);
     }
-    checks(details, &mut list);
+    checks(snapshot, &mut list);
     fencing(snapshot, &mut list);
     links(snapshot, &mut list);
     reported_links(snapshot, facts, &mut list);
@@ -79,7 +72,7 @@ pub(super) fn find(
     resource_faults(facts, &mut list);
     snapshot.status.warnings.iter().for_each(|warning| list.add(Warning, "daemon_warning", warning));
     if snapshot.configuration.maintenance_mode != Some(true) {
-        readiness(&details.readiness, &mut list);
+        readiness(&snapshot.readiness, &mut list);
     }
     list.0.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     list.0
@@ -94,13 +87,13 @@ fn cluster(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
         );
         let has_votes = quorum.total_votes >= quorum.quorum;
         list.add(Critical, "no_quorum", if has_votes { format!("no quorum: {}", quorum.why) } else { text });
-    } else if RingState::of(&status.ring.state) != RingState::Operational {
+    } else if status.ring.state != RingState::Operational {
         list.add(
             Warning,
             "ring_not_operational",
             "the ring is not operational, so resources cannot be managed",
         );
-    } else if StoreState::of(&configuration.store) != StoreState::Settled {
+    } else if configuration.store != StoreState::Settled {
         let text =
             format!("the cluster configuration cannot be changed: the store is {}", configuration.store);
         list.add(Warning, "store_unavailable", text);
@@ -276,7 +269,7 @@ fn resource_faults(facts: &StandbyFacts, list: &mut ProblemList) {
 
 fn fencing(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     let failover = &snapshot.failover;
-    let pending = failover.fencings.iter().filter(|fencing| is_pending(fencing));
+    let pending = failover.fencings.iter().filter(|fencing| fencing.is_pending());
     list.add_all(Warning, "fencing_pending", "fencing pending", pending.map(|it| &it.node));
     let failing = failover.fence_devices.iter().filter(|test| test.error.is_some());
     list.add_all(Warning, "fence_device_failed", "fence device fails its test", failing.map(|it| &it.device));
@@ -318,8 +311,8 @@ fn links(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
 }
 
 /// A failing check is a problem even if it moves nothing.
-fn checks(details: &SnapshotDetails, list: &mut ProblemList) {
-    for (kind, name, results) in details.checks() {
+fn checks(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
+    for (kind, name, results) in snapshot.checks() {
         let failing = results.iter().filter(|(_, passes)| !**passes).map(|(node, _)| node);
         list.add_all(Warning, "check_failed", &format!("{kind} {name} fails on"), failing);
     }

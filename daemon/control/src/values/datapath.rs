@@ -2,65 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{LinkReport, Mode};
-
-/// One entry of the answer to [`Request::Link`](crate::Request::Link).
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct DetailedLinkReport {
-    /// The part that every release has. Its `mode` is `generic` for [`DatapathHook::Tc`].
-    #[serde(flatten)]
-    pub report: LinkReport,
-    /// Where heartbeats are answered, and why there.
-    #[serde(default)]
-    pub datapath: DatapathReport,
-    /// The timeout is being changed, and the longer of the former and the configured one is still in force.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_interim_timing: bool,
-}
-
-impl DetailedLinkReport {
-    /// The hook and its reason, in words.
-    pub fn choice(&self) -> String {
-        let (hook, reason) = (self.datapath.hook, self.datapath.reason.text());
-        match &self.report.fallback {
-            Some(why) => format!("fell back to {hook}: {why}"),
-            None if reason.is_empty() => hook.to_string(),
-            None if self.datapath.is_postponed => {
-                format!("{hook} until ringbeatd is stopped and started: {reason}")
-            }
-            None => format!("{hook}: {reason}"),
-        }
-    }
-}
-
-impl From<LinkReport> for DetailedLinkReport {
-    fn from(report: LinkReport) -> Self {
-        let hook = match report.mode {
-            Mode::Native => DatapathHook::Native,
-            Mode::Generic => DatapathHook::Generic,
-            Mode::Socket => DatapathHook::Socket,
-        };
-        Self {
-            report,
-            datapath: DatapathReport { hook, ..DatapathReport::default() },
-            has_interim_timing: false,
-        }
-    }
-}
-
-impl std::ops::Deref for DetailedLinkReport {
-    type Target = LinkReport;
-
-    fn deref(&self) -> &LinkReport {
-        &self.report
-    }
-}
-
 /// The datapath of one link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DatapathReport {
     /// Where heartbeats are answered.
     pub hook: DatapathHook,

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::{FailoverPhase, FencingOutcome, StatusDetails};
+use crate::admin::OperationReport;
+
 /// Failover as a node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailoverReport {
-    /// `idle`: all is as it is wanted; `working`: it is being brought there; `reporting`: not all members have said yet what
-    /// they run; `apart`: there is no ring; `empty`: there is no desired state; or [`Self::UNSEEN`].
-    pub standing: String,
+    /// What the cluster is doing.
+    pub standing: FailoverPhase,
     /// The node that plans.
     pub coordinator: Option<String>,
     /// The version of the desired state that is carried out.
@@ -38,6 +40,15 @@ pub struct FailoverReport {
     /// By `address` resource: the node that has prepared its takeover.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub successors: BTreeMap<String, String>,
+    /// Further facts about the nodes and instances of the status.
+    #[serde(default)]
+    pub status_details: StatusDetails,
+    /// The operations of the whole cluster that are under way.
+    #[serde(default)]
+    pub operations: Vec<OperationReport>,
+    /// By node name. Absent nodes and witnesses have no entry.
+    #[serde(default)]
+    pub builds: BTreeMap<String, NodeBuild>,
 }
 
 /// An operation on a resource that has failed.
@@ -76,11 +87,6 @@ pub struct FenceDeviceReport {
     pub since_ms: u64,
 }
 
-impl FailoverReport {
-    /// The standing on a witness, which does not read the desired state. To ask it again does not help.
-    pub const UNSEEN: &str = "unseen";
-}
-
 /// An action that is under way on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActReport {
@@ -107,10 +113,17 @@ pub struct FencingReport {
     pub reason: String,
     /// When it ended, or, as long as it is pending, when it began, in ms since 1970.
     pub time_ms: u64,
-    /// `pending`, `done` or `failed`.
-    pub outcome: String,
+    /// How it has ended.
+    pub outcome: FencingOutcome,
     /// How it was done, where no device was asked, or what kept the last one from it.
     pub text: String,
+}
+
+impl FencingReport {
+    /// Whether it has not ended.
+    pub fn is_pending(&self) -> bool {
+        self.outcome == FencingOutcome::Pending
+    }
 }
 
 /// Whether the nodes could carry out a state.
@@ -137,4 +150,22 @@ pub struct FindingReport {
     pub hint: String,
     /// It cannot work like this; else nobody knows whether it will.
     pub is_error: bool,
+}
+
+/// The build of one daemon.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeBuild {
+    /// The release, such as `0.3.0`.
+    pub version: String,
+    /// The first digits of the commit, or `unknown`.
+    pub commit: String,
+}
+
+impl NodeBuild {
+    /// A build of this release and commit.
+    pub fn new(version: &str, commit: &str) -> Self {
+        Self { version: version.to_owned(), commit: commit.to_owned() }
+    }
 }

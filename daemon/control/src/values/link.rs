@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::DatapathReport;
+
 /// One link, as this node sees it. [`Request::Link`](crate::Request::Link) is answered by a list of these.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LinkReport {
@@ -45,6 +47,27 @@ pub struct LinkReport {
     pub beats_skipped: u64,
     /// The peers on this link, in the order of their ids.
     pub peers: Vec<EdgeReport>,
+    /// Where heartbeats are answered, and why there.
+    #[serde(default)]
+    pub datapath: DatapathReport,
+    /// The timeout is being changed, and the longer of the former and the configured one is still in force.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_interim_timing: bool,
+}
+
+impl LinkReport {
+    /// The hook and its reason, in words.
+    pub fn choice(&self) -> String {
+        let (hook, reason) = (self.datapath.hook, self.datapath.reason.text());
+        match &self.fallback {
+            Some(why) => format!("fell back to {hook}: {why}"),
+            None if reason.is_empty() => hook.to_string(),
+            None if self.datapath.is_postponed => {
+                format!("{hook} until ringbeatd is stopped and started: {reason}")
+            }
+            None => format!("{hook}: {reason}"),
+        }
+    }
 }
 
 /// How a link's frames are received and answered.
@@ -53,7 +76,7 @@ pub struct LinkReport {
 pub enum Mode {
     /// By XDP, in the driver.
     Native,
-    /// In the network stack, by XDP or at tc ingress: see [`DetailedLinkReport`](crate::DetailedLinkReport).
+    /// In the network stack, by XDP or at tc ingress: see [`LinkReport::datapath`].
     Generic,
     /// By the daemon, through a UDP socket.
     Socket,

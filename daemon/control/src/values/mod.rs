@@ -1,6 +1,5 @@
 //! What is told. All times are in the unit that their names end with; numbers that are not known are absent, not 0.
 
-mod builds;
 mod datapath;
 mod discovery;
 mod events;
@@ -9,26 +8,28 @@ mod keys;
 mod link;
 mod peers;
 mod quorum;
+mod readiness;
 mod reload;
 mod snapshot;
 mod state;
+mod states;
 mod stats;
 mod status;
 mod status_details;
 mod test_session;
 
-pub use builds::{BuildReport, NodeBuild};
-pub use datapath::{BondReport, DatapathHook, DatapathReason, DatapathReport, DetailedLinkReport};
+pub use datapath::{BondReport, DatapathHook, DatapathReason, DatapathReport};
 pub use discovery::{DiscoveredNodeReport, DiscoveryReport, DiscoveryStep};
 pub use events::{EventLogReport, EventRecord, Evidence, HandoverReport};
 pub use failover::{
     ActReport, FailedAction, FailoverReport, FenceDeviceReport, FencingReport, FindingReport,
-    InspectionReport,
+    InspectionReport, NodeBuild,
 };
 pub use keys::{KeyStep, KeysReport, NodeKeys};
 pub use link::{EdgeReport, EdgeState, LinkReport, LinkState, Mode, Quantiles};
 pub use peers::{PeerLink, PeerReport};
 pub use quorum::{QuorumChange, QuorumNode, QuorumReport};
+pub use readiness::{DrillRecord, LossEffect, LossForecast, LossOutcome, ServiceRestarts};
 pub use reload::{ChangedKey, ReloadReport};
 pub use snapshot::{
     ClusterSnapshot, ConfigurationSnapshot, DetectionTimes, EventTotals, FailoverSnapshot, HealthLevel,
@@ -36,12 +37,15 @@ pub use snapshot::{
     ResourceSnapshot, SNAPSHOT_KEEPALIVE, TimeBuckets,
 };
 pub use state::{ChangeReport, Committed, StateReport};
+pub use states::{
+    ChangeStage, FailoverPhase, FencingOutcome, PeerStanding, RingState, StoreState, TakeoverRule,
+};
 pub use stats::{GateStats, LinkStats, Stats};
 pub use status::{
     AddressReport, Bpf, ClientNetworkFault, ClientNetworkReport, ClientNetworkState, DaemonState,
     KernelFeature, LeaseReport, Realtime, RingLink, RingReport, Status, ViewReport, Votes,
 };
-pub use status_details::{DetailedFailoverReport, ErrorScope, InstanceDetails, NodeDetails, StatusDetails};
+pub use status_details::{ErrorScope, InstanceDetails, NodeDetails, StatusDetails};
 pub use test_session::{
     TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS, TEST_PROBES_PER_SECOND_MAX, TestLinkReport, TestReport, TestSample,
     TestStep, TestTarget, TestTargetReport,

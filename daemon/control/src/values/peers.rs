@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::PeerStanding;
 use crate::EdgeState;
 
 /// One node. [`Request::Peers`](crate::Request::Peers) is answered by a list of these.
@@ -11,8 +12,8 @@ pub struct PeerReport {
     pub id: u8,
     /// The node's name.
     pub name: String,
-    /// The detector's word for it: "up", "down", "gone", "stalled", "leaving", "unknown", or what a later one says.
-    pub state: String,
+    /// What the failure detector knows of it.
+    pub state: PeerStanding,
     /// Its incarnation, as [`incarnation_text`](crate::incarnation_text) writes it; none before the handshake.
     pub incarnation: Option<String>,
     /// How long since its daemon's main loop last ran, by its own word.
@@ -38,4 +39,11 @@ pub struct PeerLink {
     pub id: u8,
     /// Whether the peer is heard there.
     pub state: EdgeState,
+}
+
+impl PeerReport {
+    /// Whether its heartbeats arrive.
+    pub fn is_up(&self) -> bool {
+        self.state == PeerStanding::Up
+    }
 }

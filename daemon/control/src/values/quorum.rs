@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ViewReport;
+use super::{ChangeStage, TakeoverRule, ViewReport};
 
 /// The answer to [`Request::Quorum`](crate::Request::Quorum).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,9 +23,8 @@ pub struct QuorumReport {
     pub quorum: u32,
     /// What is in force, by the words that `corosync-quorumtool` has for it, as in `Quorate` and `2Node`.
     pub flags: Vec<String>,
-    /// How this view may take over what a node outside of it holds: "lease", once that has run out; "fenced", only
-    /// after it has been fenced; "never".
-    pub takeover: String,
+    /// When this view may take over what an absent node ran.
+    pub takeover: TakeoverRule,
     /// The member whose vote alone counts as a majority, because the absent nodes are down.
     #[serde(default)]
     pub survivor: Option<String>,
@@ -46,8 +45,8 @@ pub struct QuorumChange {
     pub from: u64,
     /// The version that takes its place.
     pub to: u64,
-    /// "ready": the former one alone counts, until all nodes of the next one run it; "joint": a quorum needs a majority of both.
-    pub stage: String,
+    /// Which voters count.
+    pub stage: ChangeStage,
     /// The nodes that it waits for.
     pub waits_for: Vec<String>,
     /// False: the nodes that are in both have no majority of each, so it never begins.

@@ -9,9 +9,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ActReport, FailedAction, FenceDeviceReport, FencingReport, LinkReport, PeerReport, QuorumReport, Stats,
-    Status,
+    ActReport, DrillRecord, FailedAction, FailoverPhase, FenceDeviceReport, FencingReport, LinkReport,
+    LossForecast, PeerReport, QuorumReport, ServiceRestarts, Stats, Status, StoreState,
 };
+use crate::admin::OperationReport;
 
 /// A follower gets a snapshot about this often even if nothing changes, so that it can detect a daemon that hangs.
 pub const SNAPSHOT_KEEPALIVE: Duration = Duration::from_secs(2);
@@ -45,6 +46,38 @@ pub struct ClusterSnapshot {
     pub timings: Vec<PeerTimings>,
     /// Totals of this daemon's events.
     pub events: EventTotals,
+    /// What the loss of each member would do. This and the next four are empty on a witness, and without quorum.
+    #[serde(default)]
+    pub readiness: Vec<LossForecast>,
+    /// The last result of each step of a drill, the oldest first.
+    #[serde(default)]
+    pub drills: Vec<DrillRecord>,
+    /// By track and node: whether it passes.
+    #[serde(default)]
+    pub tracks: BTreeMap<String, BTreeMap<String, bool>>,
+    /// By ping check and node: whether it reaches an address.
+    #[serde(default)]
+    pub pings: BTreeMap<String, BTreeMap<String, bool>>,
+    /// The services that their nodes have restarted in place.
+    #[serde(default)]
+    pub restarts: Vec<ServiceRestarts>,
+    /// By address resource with a `claim`: whether the provider sends it to its holder.
+    #[serde(default)]
+    pub claims: BTreeMap<String, bool>,
+    /// The administrative operations that are under way, or need a person.
+    #[serde(default)]
+    pub operations: Vec<OperationReport>,
+    /// By the id of each link of this node: its hook. A link's `mode` has one word for generic XDP and tc.
+    #[serde(default)]
+    pub hooks: BTreeMap<String, String>,
+}
+
+impl ClusterSnapshot {
+    /// The kind and the name of each check, with its result on each node.
+    pub fn checks(&self) -> impl Iterator<Item = (&'static str, &String, &BTreeMap<String, bool>)> {
+        let tracks = self.tracks.iter().map(|(name, results)| ("track", name, results));
+        tracks.chain(self.pings.iter().map(|(name, results)| ("ping check", name, results)))
+    }
 }
 
 /// How serious a problem is. The levels are those of a Nagios check.
@@ -146,8 +179,8 @@ pub struct ConfigurationSnapshot {
     pub changed_ms: Option<u64>,
     /// Who made it.
     pub changed_by: Option<String>,
-    /// The state of the store, as in [`StateReport::standing`](crate::StateReport::standing).
-    pub store: String,
+    /// The state of the configuration store.
+    pub store: StoreState,
     /// How to make the store accept changes again.
     pub store_hint: Option<String>,
     /// Why this node's disk does not take writes.
@@ -182,8 +215,8 @@ pub struct LocationSnapshot {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailoverSnapshot {
-    /// As in [`FailoverReport::standing`](crate::FailoverReport::standing), or `no quorum`.
-    pub state: String,
+    /// What the cluster is doing.
+    pub state: FailoverPhase,
     /// The node that plans.
     pub coordinator: Option<String>,
     /// Whether the state of resources is known. It never is on a witness.

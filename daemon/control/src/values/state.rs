@@ -2,11 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::StoreState;
+
 /// The state as a node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateReport {
-    /// `settled`: changes come about; `founding`, `merging`: they will in a moment; `apart`: there is no ring; else why they cannot.
-    pub standing: String,
+    /// Whether the store accepts changes, or why not.
+    pub standing: StoreState,
     /// What somebody has to do for them to come about again.
     pub hint: Option<String>,
     /// The version that was asked for, or the last that is known to be committed: none before the first, and after a start

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::RingState;
+
 /// The answer to [`Request::Status`](crate::Request::Status).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
@@ -124,8 +126,8 @@ pub struct KernelFeature {
 /// The ordered ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingReport {
-    /// `operational`: it turns; `commit`, `recovery`: the view's ring forms; `gather`: there is no view for it.
-    pub state: String,
+    /// Whether it delivers messages.
+    pub state: RingState,
     /// The epoch of the view whose messages are delivered; 0 before the first.
     pub epoch: u64,
     /// How frames are sealed.

@@ -4,24 +4,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::FailoverReport;
-use crate::admin::OperationReport;
-
-/// A report, with the details of the same moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct DetailedFailoverReport {
-    /// The part that every release has.
-    #[serde(flatten)]
-    pub report: FailoverReport,
-    /// Further facts about the nodes and instances of the status.
-    #[serde(default)]
-    pub status_details: StatusDetails,
-    /// The operations of the whole cluster that are under way.
-    #[serde(default)]
-    pub operations: Vec<OperationReport>,
-}
-
 /// Additions to the status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use ringbeat_config::Timing;
 use ringbeat_control::{
-    Client, ClientError, DetailedLinkReport, EdgeState, LinkReport, TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS,
-    TestReport, TestStep, TestTarget, TestTargetReport, code,
+    Client, ClientError, EdgeState, LinkReport, TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS, TestReport, TestStep,
+    TestTarget, TestTargetReport, code,
 };
 use serde::Serialize;
 
@@ -54,7 +54,7 @@ impl Skipped {
 pub(super) struct TestPlan {
     pub(super) cluster: String,
     pub(super) node: String,
-    pub(super) links: Vec<DetailedLinkReport>,
+    pub(super) links: Vec<LinkReport>,
     /// Each peer with those of its links that are up.
     pub(super) peers: Vec<(String, Vec<u8>)>,
     pub(super) skipped: Vec<Skipped>,
@@ -63,7 +63,7 @@ pub(super) struct TestPlan {
 impl TestPlan {
     pub(super) fn new(cluster: &Cluster<'_>, selection: &Selection) -> Result<Self, Failure> {
         let mut client = cluster.client()?;
-        let (status, mut links) = (client.status()?, client.detailed_links()?);
+        let (status, mut links) = (client.status()?, client.link()?);
         let chosen: Vec<u8> = link_name::resolve_all(&selection.links, &links)?;
         let mut names: Vec<String> = links
             .iter()
@@ -83,9 +83,8 @@ impl TestPlan {
         names.retain(|name| selection.peers.is_empty() || selection.peers.contains(name));
         let (mut peers, mut skipped) = (Vec::new(), Vec::new());
         for peer in names {
-            let is_up = |link: &&DetailedLinkReport| {
-                link.peers.iter().any(|it| it.name == peer && it.state == EdgeState::Up)
-            };
+            let is_up =
+                |link: &&LinkReport| link.peers.iter().any(|it| it.name == peer && it.state == EdgeState::Up);
             let shared = links.iter().filter(|link| link.peers.iter().any(|edge| edge.name == peer));
             if shared.clone().count() == 0 && selection.peers.is_empty() {
                 continue;

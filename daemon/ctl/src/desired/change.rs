@@ -17,13 +17,15 @@ use ringbeat_admin::inspection::{self, Remark};
 use ringbeat_admin::outlook::{FINAL_DEMOTION, Outlook, removed_running};
 use ringbeat_admin::replacement;
 use ringbeat_admin::span::Span;
-use ringbeat_admin::states::{FailoverPhase, StoreState};
 use ringbeat_admin::stored;
 use ringbeat_admin::view::ClusterView;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::text::printable;
-use ringbeat_control::{ClientError, ErrorReply, FailedAction, InspectionReport, REQUEST_BYTES_MAX, code};
+use ringbeat_control::{
+    ClientError, ErrorReply, FailedAction, FailoverPhase, InspectionReport, REQUEST_BYTES_MAX, StoreState,
+    code,
+};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
@@ -254,7 +256,7 @@ impl Change<'_> {
     /// The other one of two nodes, if nothing can be changed without it.
     fn missing_half(&self) -> Option<String> {
         let mut client = self.cluster.client().ok()?;
-        if StoreState::of(&client.state(None).ok()?.standing) != StoreState::ShortOfVotes {
+        if client.state(None).ok()?.standing != StoreState::ShortOfVotes {
             return None;
         }
         let quorum = client.quorum().ok()?;
@@ -277,7 +279,7 @@ impl Change<'_> {
         if !check
             && self.manner.wait.is_some()
             && let Ok(report) = self.cluster.client()?.failover()
-            && FailoverPhase::of(&report.standing) == FailoverPhase::Witness
+            && report.standing == FailoverPhase::Witness
         {
             // A witness could not wait for the result, so refuse before anything is changed.
             return Err(Failure::NotKnownYet { standing: report.standing });
@@ -465,7 +467,7 @@ impl Outcome {
             (idle, view) = wait(cluster, version, Span(rest()))?;
         }
         let mut desired = view.desired()?.clone();
-        for operation in &view.operations {
+        for operation in &view.report.operations {
             ringbeat_adapters::operations::overlay(operation, &mut desired);
         }
         let status = view.status.as_ref();
@@ -515,8 +517,11 @@ pub(crate) fn wait(
     let result = cluster.wait_until(timeout, |view| {
         view.refuse_witness()?;
         // Between the stop and the start of a restart, nothing is planned.
-        let is_restarting =
-            view.operations.iter().any(|operation| operation.holds_resources && operation.resource.is_some());
+        let is_restarting = view
+            .report
+            .operations
+            .iter()
+            .any(|operation| operation.holds_resources && operation.resource.is_some());
         let is_idle = view.has_loaded(version) && !is_restarting && view.phase().is_settled();
         let awaits_tracks = is_idle && has_pending_tracks(view);
         // The plan follows the last result of a track, so that takes one more round.
@@ -549,7 +554,7 @@ fn doing(view: &ClusterView) -> String {
         .filter_map(|it| Some(format!("{} {} on {}", it.in_flight?.word(), it.resource, it.node)))
         .collect();
     if acts.is_empty() {
-        report.standing.clone()
+        report.standing.to_string()
     } else {
         format!("{}: {}", report.standing, acts.join(", "))
     }
@@ -616,7 +621,7 @@ mod tests {
     fn the_progress_says_who_does_what() {
         let status = "[[node]]\nname = \"n1\"\n[[instance]]\nresource = \"web\"\nnode = \"n1\"\nin_flight = \"stop\"\n";
         let mut view = ClusterView::default();
-        view.report.standing = "working".to_owned();
+        view.report.standing = FailoverPhase::Working;
         assert_eq!(doing(&view), "working");
         view.status = Some(toml::from_str(status).expect("a status"));
         assert_eq!(doing(&view), "working: stop web on n1");

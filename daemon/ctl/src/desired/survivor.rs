@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use ringbeat_admin::states::{FencingOutcome, StoreState};
 use ringbeat_control::admin::{AdminAction, OperationReport};
 use ringbeat_control::text::printable;
-use ringbeat_control::{ClientError, FencingReport};
+use ringbeat_control::{ClientError, FencingOutcome, FencingReport, StoreState};
 
 use crate::cluster::{Cluster, POLL_INTERVAL};
 use crate::failure::Failure;
@@ -34,14 +33,14 @@ pub(super) fn fence_with(cluster: &Cluster<'_>, peer: &str, text: &str) -> Resul
     let mut failures = Vec::<FencingReport>::new();
     let mut is_settled = false;
     poll::until::<Failure>(TIMEOUT, POLL_INTERVAL, || {
-        is_settled = StoreState::of(&client.state(None)?.standing) == StoreState::Settled;
+        is_settled = client.state(None)?.standing == StoreState::Settled;
         if is_settled {
             return Ok(true);
         }
         failures = client.failover()?.fencings;
         failures.retain(|fencing| {
             let is_new = earlier.iter().all(|old| old.id != fencing.id);
-            is_new && FencingOutcome::of(&fencing.outcome) == FencingOutcome::Failed
+            is_new && fencing.outcome == FencingOutcome::Failed
         });
         Ok(failures.len() >= FAILURES_MAX)
     })?;

@@ -12,10 +12,8 @@ use ringbeat_admin::error::EditError;
 use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::outlook::{FINAL_DEMOTION, Outlook};
 use ringbeat_admin::resource_index::ResourceIndex;
-use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_admin::span::Span;
-use ringbeat_admin::states::FailoverPhase;
-use ringbeat_control::{ClientError, code};
+use ringbeat_control::{ClientError, FailoverPhase, code};
 use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, OperationKind, OperationPhase, StoredOperation};
@@ -202,7 +200,7 @@ fn plan(
 }
 
 fn check_fencing(cluster: &Cluster<'_>, desired: &Desired, node: &str) -> Result<(), Failure> {
-    let forecasts = SnapshotDetails::fetch(&mut cluster.client()?)?.readiness;
+    let forecasts = cluster.client()?.snapshot()?.readiness;
     let mut effects = forecasts.iter().filter(|it| it.node == node).flat_map(|it| &it.effects);
     if node == cluster.own()? {
         Err(refusal(format!("{node} cannot watch its own fencing"), "run the command on another node"))

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use ringbeat_admin::snapshot::{FullSnapshot, SnapshotDetails, has_changed, witness};
+use ringbeat_admin::snapshot::{has_changed, witness};
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{Client, ClientError, ClusterSnapshot, HealthLevel, code};
 use serde::Serialize;
@@ -59,14 +59,12 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &MonOptions) -> Result<Exit, F
 
 fn once(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let mut snapshot = cluster.client()?.snapshot()?;
-    let details = SnapshotDetails::fetch(&mut cluster.client()?)?;
     if witness::is_witness(&snapshot) {
         let answers = cluster.client()?.admin(&AdminAction::CheckNodes {});
         witness::adopt_problems(&mut snapshot, &answers.unwrap_or_default());
     }
-    let whole = FullSnapshot { cluster: &snapshot, details: &details };
-    match cluster.output.value(&whole, |_, screen| {
-        Page::of(&AddressLabels::default().add(cluster, &snapshot), &details, None).whole(screen.paint)
+    match cluster.output.value(&snapshot, |_, screen| {
+        Page::of(&AddressLabels::default().add(cluster, &snapshot), None).whole(screen.paint)
     }) {
         // `mon -1 | head -1` still needs the right code.
         Ok(()) | Err(Failure::ReaderGone) => {}
@@ -77,13 +75,6 @@ fn once(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
         HealthLevel::Warning => Exit::Error,
         HealthLevel::Critical => Exit::NotQuorate,
     })
-}
-
-/// Empty if the daemon has just gone, which the next update shows.
-fn details_of(cluster: &Cluster<'_>) -> SnapshotDetails {
-    Client::connect(cluster.socket)
-        .and_then(|mut client| SnapshotDetails::fetch(&mut client))
-        .unwrap_or_default()
 }
 
 /// Whether another attempt can succeed: the daemon is down, restarting or overloaded.
@@ -121,13 +112,7 @@ fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
                         show(
                             output,
                             &snapshot,
-                            || {
-                                Page::of(
-                                    &labels.add(cluster, &snapshot),
-                                    &details_of(cluster),
-                                    size.map(|(_, rows)| rows),
-                                )
-                            },
+                            || Page::of(&labels.add(cluster, &snapshot), size.map(|(_, rows)| rows)),
                             size,
                         )?;
                     }

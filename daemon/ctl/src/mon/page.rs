@@ -1,10 +1,10 @@
 //! The text of `ringbeat mon`.
 
-use ringbeat_admin::readiness::ServiceRestarts;
-use ringbeat_admin::snapshot::SnapshotDetails;
-use ringbeat_admin::states::{FencingOutcome, is_pending};
 use ringbeat_control::text::printable;
-use ringbeat_control::{ClusterSnapshot, EdgeState, FencingReport, HealthLevel, LinkState, ResourceSnapshot};
+use ringbeat_control::{
+    ClusterSnapshot, EdgeState, FencingOutcome, FencingReport, HealthLevel, LinkState, ResourceSnapshot,
+    ServiceRestarts,
+};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::words::{self, Toned, local_time};
@@ -32,15 +32,15 @@ fn width<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
 
 impl Page {
     /// The whole cluster. If that needs more than `rows` lines, healthy resources are left out.
-    pub(super) fn of(snapshot: &ClusterSnapshot, details: &SnapshotDetails, rows: Option<usize>) -> Self {
-        let mut page = Self::build(snapshot, details, usize::MAX);
+    pub(super) fn of(snapshot: &ClusterSnapshot, rows: Option<usize>) -> Self {
+        let mut page = Self::build(snapshot, usize::MAX);
         if let Some(rows) = rows.filter(|rows| page.lines.len() >= *rows) {
-            let mut healthy_max = rows.saturating_sub(Self::build(snapshot, details, 0).lines.len() + 1);
-            page = Self::build(snapshot, details, healthy_max);
+            let mut healthy_max = rows.saturating_sub(Self::build(snapshot, 0).lines.len() + 1);
+            page = Self::build(snapshot, healthy_max);
             // Groups and clones take a line of their own.
             while page.lines.len() >= rows && healthy_max > 0 {
                 healthy_max = healthy_max.saturating_sub((page.lines.len() + 1 - rows).div_ceil(2));
-                page = Self::build(snapshot, details, healthy_max);
+                page = Self::build(snapshot, healthy_max);
             }
         }
         page
@@ -93,14 +93,14 @@ impl Page {
         self.push([plain(format!("{title}:"))]);
     }
 
-    fn build(snapshot: &ClusterSnapshot, details: &SnapshotDetails, healthy_max: usize) -> Self {
+    fn build(snapshot: &ClusterSnapshot, healthy_max: usize) -> Self {
         let mut page = Self::default();
         page.summary(snapshot);
         page.nodes(snapshot);
-        page.links(snapshot, details);
+        page.links(snapshot);
         page.resources(snapshot, healthy_max);
-        page.checks(details);
-        page.restarts(details);
+        page.checks(snapshot);
+        page.restarts(snapshot);
         page.failures(snapshot);
         page.fencing(snapshot);
         page
@@ -147,7 +147,7 @@ impl Page {
         }
     }
 
-    fn links(&mut self, snapshot: &ClusterSnapshot, details: &SnapshotDetails) {
+    fn links(&mut self, snapshot: &ClusterSnapshot) {
         self.heading("Links");
         let names = width(snapshot.links.iter().map(|link| &link.interface));
         for link in &snapshot.links {
@@ -172,7 +172,7 @@ impl Page {
                 ", timeout {}, {}",
                 words::duration(link.deadline_us as f64),
                 // An older daemon has one mode for generic XDP and tc.
-                details.hooks.get(&link.id.to_string()).map_or(link.mode.name(), String::as_str)
+                snapshot.hooks.get(&link.id.to_string()).map_or(link.mode.name(), String::as_str)
             )));
             self.push(line);
         }
@@ -226,21 +226,21 @@ impl Page {
         }
     }
 
-    fn checks(&mut self, details: &SnapshotDetails) {
-        if details.checks().next().is_some() {
+    fn checks(&mut self, snapshot: &ClusterSnapshot) {
+        if snapshot.checks().next().is_some() {
             self.heading("Checks");
         }
-        let names: usize = width(details.checks().map(|(_, name, _)| name));
-        for (kind, name, results) in details.checks() {
+        let names: usize = width(snapshot.checks().map(|(_, name, _)| name));
+        for (kind, name, results) in snapshot.checks() {
             self.push([plain(format!("  {name:names$}  {kind:10}  ")), words::check_state(results)]);
         }
     }
 
-    fn restarts(&mut self, details: &SnapshotDetails) {
-        if !details.restarts.is_empty() {
+    fn restarts(&mut self, snapshot: &ClusterSnapshot) {
+        if !snapshot.restarts.is_empty() {
             self.heading("Restarts");
         }
-        for ServiceRestarts { resource, node, count, time_ms, exit } in &details.restarts {
+        for ServiceRestarts { resource, node, count, time_ms, exit } in &snapshot.restarts {
             self.push([
                 plain(format!("  {resource} on {node}: ")),
                 (Tone::Warning, format!("{count} restart{}", if *count == 1 { "" } else { "s" })),
@@ -277,7 +277,7 @@ impl Page {
     fn fencing(&mut self, snapshot: &ClusterSnapshot) {
         let failover = &snapshot.failover;
         let (pending, finished): (Vec<_>, Vec<_>) =
-            failover.fencings.iter().partition(|fencing| is_pending(fencing));
+            failover.fencings.iter().partition(|fencing| fencing.is_pending());
         let failing: Vec<_> =
             failover.fence_devices.iter().filter_map(|it| Some((it, it.error.as_ref()?))).collect();
         if !failover.fencings.is_empty() || !failing.is_empty() {
@@ -286,7 +286,7 @@ impl Page {
         for FencingReport { node, by, reason, time_ms, outcome, text, .. } in
             pending.into_iter().chain(finished.into_iter().rev().take(FENCINGS_SHOWN))
         {
-            let tone = match FencingOutcome::of(outcome) {
+            let tone = match outcome {
                 FencingOutcome::Pending => Tone::Warning,
                 FencingOutcome::Failed => Tone::Bad,
                 _ => Tone::Plain,
@@ -296,7 +296,7 @@ impl Page {
             let detail = if text.is_empty() { String::new() } else { format!("; {text}") };
             self.push([
                 plain(format!("  {node}: ")),
-                (tone, outcome.clone()),
+                (tone, outcome.to_string()),
                 plain(format!("{time}, by {by}: {reason}{detail}")),
             ]);
         }

@@ -6,9 +6,9 @@ use std::thread;
 use ratatui::crossterm::event::KeyCode;
 use ringbeat_control::{Client, ClientError};
 
+use super::RECONNECT;
 use super::addresses::AddressLabels;
 use super::page::Page;
-use super::{RECONNECT, details_of};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::terminal::{self, Feed, FullScreen, Pager, Row};
@@ -59,9 +59,7 @@ fn follow(cluster: &Cluster<'_>, feed: &Feed<Page>) -> Option<()> {
             Ok(client) => {
                 for snapshot in client.follow_snapshots() {
                     match snapshot {
-                        Ok(snapshot) => {
-                            feed.send(Page::of(&labels.add(cluster, &snapshot), &details_of(cluster), None))?
-                        }
+                        Ok(snapshot) => feed.send(Page::of(&labels.add(cluster, &snapshot), None))?,
                         Err(error) => last_error = error,
                     }
                 }
@@ -82,9 +80,9 @@ mod tests {
 
     #[test]
     fn golden_and_every_resource_can_be_reached() {
-        let (snapshot, details) = samples::cluster(3, 22);
+        let snapshot = samples::cluster(3, 22);
         let mut screen = MonScreen::default();
-        screen.take(Page::of(&snapshot, &details, None));
+        screen.take(Page::of(&snapshot, None));
         let first = capture(&mut screen, 80, 24);
         assert!(screen.press(KeyCode::End));
         let last = capture(&mut screen, 80, 24);

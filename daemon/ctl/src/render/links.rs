@@ -1,17 +1,17 @@
 //! `ringbeat link`: three tables, and the first word of a record says which it is of.
 
-use ringbeat_control::{DatapathHook, DetailedLinkReport, Quantiles};
+use ringbeat_control::{DatapathHook, LinkReport, Quantiles};
 
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table};
 
-pub(crate) fn links(links: &[DetailedLinkReport], screen: Screen) -> String {
+pub(crate) fn links(links: &[LinkReport], screen: Screen) -> String {
     let tables = [link_table(links, screen), edge_table(links), drop_table(links)];
     let tables = tables.iter().enumerate().filter(|(at, table)| *at == 0 || !table.is_empty());
     tables.map(|(_, table)| table.render(screen)).collect::<Vec<_>>().join("\n")
 }
 
-fn link_table(links: &[DetailedLinkReport], screen: Screen) -> Table {
+fn link_table(links: &[LinkReport], screen: Screen) -> Table {
     let is_terminal: bool = screen.columns.is_some();
     // Scripts find the column by its released name.
     let timeout: &str = if is_terminal { "TIMEOUT_US" } else { "DEADLINE_US" };
@@ -82,7 +82,7 @@ fn link_table(links: &[DetailedLinkReport], screen: Screen) -> Table {
 }
 
 /// What else is to be said of a link, in words.
-fn note(link: &DetailedLinkReport) -> String {
+fn note(link: &LinkReport) -> String {
     let reason = link.reason.as_ref().map(|reason| format!("{}: {reason}", link.state));
     let is_notable = link.fallback.is_some()
         || link.datapath.is_postponed
@@ -90,7 +90,7 @@ fn note(link: &DetailedLinkReport) -> String {
     reason.into_iter().chain(is_notable.then(|| link.choice())).collect::<Vec<_>>().join("; ")
 }
 
-fn edge_table(links: &[DetailedLinkReport]) -> Table {
+fn edge_table(links: &[LinkReport]) -> Table {
     let mut table = Table::new([
         Left("TYPE"),
         Right("LINK"),
@@ -145,7 +145,7 @@ fn edge_table(links: &[DetailedLinkReport]) -> Table {
     table
 }
 
-fn drop_table(links: &[DetailedLinkReport]) -> Table {
+fn drop_table(links: &[LinkReport]) -> Table {
     let mut table = Table::new([Left("TYPE"), Right("LINK"), Left("REASON"), Right("FRAMES")]);
     for link in links {
         for (reason, frames) in link.drops.iter().filter(|(_, frames)| **frames != 0) {
@@ -172,9 +172,9 @@ mod tests {
 
     #[test]
     fn golden() {
-        assert_golden("link.txt", &links(&samples::detailed_links(), Screen::PIPE));
+        assert_golden("link.txt", &links(&samples::links(), Screen::PIPE));
         let narrow = Screen { columns: Some(80), ..Screen::PIPE };
-        assert_golden("link_80.txt", &links(&samples::detailed_links(), narrow));
+        assert_golden("link_80.txt", &links(&samples::links(), narrow));
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(crate) fn peers(peers: &[PeerReport], screen: Screen) -> String {
             Cell::from(peer.id.to_string()),
             Cell::from(&peer.name),
             Cell::from(if peer.own { "yes" } else { "no" }),
-            Cell::state(&peer.state),
+            Cell::state(peer.state.name()),
             Cell::maybe(peer.incarnation.as_ref()),
             Cell::maybe_decimal(peer.daemon_age_ms, 1),
             Cell::maybe(peer.config_version),

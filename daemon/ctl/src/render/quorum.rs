@@ -1,7 +1,6 @@
 //! `ringbeat quorum`: lines of `key: value`, then a record for each node.
 
-use ringbeat_admin::states::{ChangeStage, TakeoverRule};
-use ringbeat_control::{QuorumChange, QuorumReport};
+use ringbeat_control::{ChangeStage, QuorumChange, QuorumReport, TakeoverRule};
 
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, Tone, one_line};
@@ -22,11 +21,11 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
     line("total_votes", Tone::Plain, &report.total_votes.to_string());
     line("quorum", Tone::Plain, &report.quorum.to_string());
     line("flags", Tone::Plain, &report.flags.join(" "));
-    let (tone, takeover) = match TakeoverRule::of(&report.takeover) {
+    let (tone, takeover) = match report.takeover {
         TakeoverRule::Lease => (Tone::Good, "after the previous node's lease has expired"),
         TakeoverRule::Fenced => (Tone::Warning, "only after the previous node has been fenced"),
         TakeoverRule::Never => (Tone::Plain, "not without quorum"),
-        TakeoverRule::Unknown => (Tone::Plain, report.takeover.as_str()),
+        TakeoverRule::Unknown => (Tone::Plain, report.takeover.name()),
     };
     line("takeover", tone, takeover);
     if let Some(node) = &report.tie_breaker {
@@ -53,7 +52,7 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
 pub(crate) fn change_progress(change: &QuorumChange) -> String {
     let QuorumChange { from, to, stage, waits_for, can_begin } = change;
     let nodes = waits_for.join(", ");
-    let how = match ChangeStage::of(stage) {
+    let how = match stage {
         _ if !can_begin => "cannot start: the remaining nodes must be a majority before and after, and one \
              change cannot remove the votes of a majority; change fewer nodes at a time"
             .to_owned(),
@@ -92,19 +91,19 @@ mod tests {
             total_votes: 2,
             quorum: 2,
             flags: vec!["Quorate".to_owned(), "WaitForAll".to_owned()],
-            takeover: "lease".to_owned(),
+            takeover: TakeoverRule::Lease,
             survivor: None,
             change: None,
             nodes: (1..4).map(node).collect(),
         };
         assert_golden("quorum.txt", &quorum(&report, Screen::PIPE));
         (report.quorate, report.view, report.highest_expected) = (false, None, 5);
-        (report.takeover, report.why) = ("never".to_owned(), "there is no view yet".to_owned());
+        (report.takeover, report.why) = (TakeoverRule::Never, "there is no view yet".to_owned());
         assert_golden("quorum_none.txt", &quorum(&report, Screen::PIPE));
         let change = QuorumChange { from: 1, to: 2, can_begin: true, ..QuorumChange::default() };
         let all = [("ready", "n2,n4"), ("ready", ""), ("joint", "n2"), ("joint", "")];
         let all = all.map(|(stage, nodes)| QuorumChange {
-            stage: stage.to_owned(),
+            stage: ChangeStage::of(stage),
             waits_for: nodes.split(',').filter(|node| !node.is_empty()).map(str::to_owned).collect(),
             ..change.clone()
         });

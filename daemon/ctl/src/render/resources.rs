@@ -1,7 +1,6 @@
 //! `ringbeat resources`: lines of `key: value`, then a record for each place where something runs, or should.
 
-use ringbeat_admin::states::FailoverPhase;
-use ringbeat_control::{FenceDeviceReport, InstanceState};
+use ringbeat_control::{FailoverPhase, FenceDeviceReport, InstanceState};
 use ringbeat_core::policy::desired::Moment;
 
 use crate::failed_actions;
@@ -14,13 +13,13 @@ pub(crate) fn overview(overview: &Overview, screen: Screen) -> String {
     let mut line = |key: &str, tone: Tone, value: &str| {
         text.extend([key, ": ", &screen.paint.apply(tone, &one_line(value)), "\n"]);
     };
-    let tone = match FailoverPhase::of(&overview.standing) {
+    let tone = match overview.standing {
         FailoverPhase::Idle => Tone::Good,
         FailoverPhase::Empty => Tone::Plain,
         _ => Tone::Warning,
     };
     if overview.quorate {
-        line("cluster", tone, &overview.standing);
+        line("cluster", tone, overview.standing.name());
     } else {
         line("cluster", Tone::Bad, "no quorum");
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use ringbeat_control::{
-    AddressReport, Bpf, DaemonState, EdgeReport, EdgeState, EventRecord, Evidence, GateStats, LeaseReport,
-    LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, Quantiles, Realtime, RingLink, RingReport,
-    Stats, Status, ViewReport, Votes,
+    AddressReport, Bpf, DaemonState, DatapathHook, DatapathReport, EdgeReport, EdgeState, EventRecord,
+    Evidence, GateStats, LeaseReport, LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport,
+    PeerStanding, Quantiles, Realtime, RingLink, RingReport, RingState, Stats, Status, ViewReport, Votes,
 };
 
 pub(crate) fn status() -> Status {
@@ -59,7 +59,7 @@ fn view(epoch: u64) -> ViewReport {
 
 fn ring(state: &str, epoch: u64) -> RingReport {
     RingReport {
-        state: state.to_owned(),
+        state: RingState::of(state),
         epoch,
         cipher: "aes256gcm".to_owned(),
         link_mode: "passive".to_owned(),
@@ -155,10 +155,6 @@ fn edge(id: u8, state: EdgeState) -> EdgeReport {
     }
 }
 
-pub(crate) fn detailed_links() -> Vec<ringbeat_control::DetailedLinkReport> {
-    links().into_iter().map(Into::into).collect()
-}
-
 pub(crate) fn links() -> Vec<LinkReport> {
     let unknown = EdgeReport {
         round_trip_us: Quantiles::default(),
@@ -181,6 +177,8 @@ pub(crate) fn links() -> Vec<LinkReport> {
         deadline_us: 5000,
         address: "10.77.0.1".to_owned(),
         mode: Mode::Native,
+        datapath: DatapathReport { hook: DatapathHook::Native, ..DatapathReport::default() },
+        has_interim_timing: false,
         forced: false,
         fallback: None,
         state: LinkState::Up,
@@ -206,6 +204,8 @@ pub(crate) fn links() -> Vec<LinkReport> {
         count: 5,
         deadline_us: 500_000,
         mode: Mode::Socket,
+        datapath: DatapathReport { hook: DatapathHook::Socket, ..DatapathReport::default() },
+        has_interim_timing: false,
         forced: true,
         fallback: Some("native: Operation not supported (95)".to_owned()),
         state: LinkState::Down,
@@ -223,7 +223,7 @@ pub(super) fn peers() -> Vec<PeerReport> {
     let own = PeerReport {
         id: 1,
         name: "n1".to_owned(),
-        state: "up".to_owned(),
+        state: PeerStanding::Up,
         incarnation: Some("7-0badcafe".to_owned()),
         daemon_age_ms: Some(0.25),
         config_version: Some(1),
@@ -236,7 +236,7 @@ pub(super) fn peers() -> Vec<PeerReport> {
     let stalled = PeerReport {
         id: 2,
         name: "n2".to_owned(),
-        state: "stalled".to_owned(),
+        state: PeerStanding::Stalled,
         incarnation: Some("12-000000ff".to_owned()),
         daemon_age_ms: Some(312.75),
         links: vec![PeerLink { id: 0, state: EdgeState::Up }, PeerLink { id: 1, state: EdgeState::OwnDown }],
@@ -248,7 +248,7 @@ pub(super) fn peers() -> Vec<PeerReport> {
     let unknown = PeerReport {
         id: 3,
         name: "database-west".to_owned(),
-        state: "unknown".to_owned(),
+        state: PeerStanding::NeverHeard,
         incarnation: None,
         daemon_age_ms: None,
         config_version: None,

@@ -1,11 +1,10 @@
 //! `ringbeat status`: lines of `key: value`.
 
-use ringbeat_admin::states::RingState;
-use ringbeat_control::{DetailedLinkReport, LeaseReport, RingLink, RingReport, Status};
+use ringbeat_control::{LeaseReport, LinkReport, RingLink, RingReport, RingState, Status};
 
 use crate::table::{Paint, Screen, Tone, one_line};
 
-pub(crate) fn status(status: &Status, links: &[DetailedLinkReport], screen: Screen) -> String {
+pub(crate) fn status(status: &Status, links: &[LinkReport], screen: Screen) -> String {
     let mut page = Page { text: String::new(), paint: screen.paint };
     page.plain("cluster", &status.cluster);
     page.plain("node", &status.node_name);
@@ -100,7 +99,7 @@ fn lease(lease: &LeaseReport) -> (Tone, String) {
 
 /// Whether messages flow.
 fn ring(ring: &RingReport) -> (Tone, String) {
-    let tone = if RingState::of(&ring.state) == RingState::Operational { Tone::Good } else { Tone::Warning };
+    let tone = if ring.state == RingState::Operational { Tone::Good } else { Tone::Warning };
     let (epoch, cipher, waiting) = (ring.epoch, &ring.cipher, ring.backlog);
     let mode = &ring.link_mode;
     let mut text = format!("{}, view {epoch}, {cipher}, links {mode}, {waiting} messages queued", ring.state);
@@ -168,7 +167,7 @@ mod tests {
 
     #[test]
     fn golden() {
-        assert_golden("status.txt", &status(&samples::status(), &samples::detailed_links(), Screen::PIPE));
+        assert_golden("status.txt", &status(&samples::status(), &samples::links(), Screen::PIPE));
         assert_golden("status_degraded.txt", &status(&samples::status_degraded(), &[], Screen::PIPE));
     }
 

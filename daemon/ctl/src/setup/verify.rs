@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use ringbeat_admin::doctor::Health;
-use ringbeat_admin::snapshot::SnapshotDetails;
-use ringbeat_admin::states::{PeerState, RingState, peer_state};
 use ringbeat_control::admin::{AdminAction, OperationKind, OperationReport};
+use ringbeat_control::{ClusterSnapshot, PeerStanding, RingState};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +34,7 @@ struct ViewMembers {
 
 #[derive(Deserialize)]
 struct RingRow {
-    state: String,
+    state: RingState,
 }
 
 impl NodeStatus {
@@ -46,7 +45,7 @@ impl NodeStatus {
             let quorum = if self.quorate { "quorate" } else { "not quorate" };
             return Some(format!("is {quorum}, with {members} of {nodes} nodes in its view"));
         }
-        (RingState::of(&self.ring.state) != RingState::Operational)
+        (self.ring.state != RingState::Operational)
             .then(|| format!("has quorum, but its ring is {}", self.ring.state))
     }
 }
@@ -54,7 +53,7 @@ impl NodeStatus {
 #[derive(Deserialize)]
 struct PeerRow {
     name: String,
-    state: String,
+    state: PeerStanding,
     own: bool,
 }
 
@@ -110,8 +109,8 @@ pub(super) fn ask<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Res
 
 /// Ends a wait for the store at once if that needs an administrator.
 pub(super) fn check_store(shell: &mut NodeShell) -> Result<(), SetupError> {
-    let details = query::<SnapshotDetails>(shell, "mon -1")?.unwrap_or_default();
-    let mut recoveries = details.operations.into_iter().filter(|it| it.kind == OperationKind::Recover);
+    let Ok(snapshot) = query::<ClusterSnapshot>(shell, "mon -1")? else { return Ok(()) };
+    let mut recoveries = snapshot.operations.into_iter().filter(|it| it.kind == OperationKind::Recover);
     let error = recoveries.find_map(|it| Some(SetupError::new(ErrorKind::NoQuorum, it.text, &it.next_step?)));
     error.map_or(Ok(()), Err)
 }
@@ -177,8 +176,7 @@ fn node_problem(shell: &mut NodeShell, nodes: usize) -> Result<Option<String>, S
 
 fn unheard_peers(shell: &mut NodeShell) -> Result<Option<String>, SetupError> {
     let peers: Vec<PeerRow> = query(shell, "peers")?.unwrap_or_default();
-    let unheard =
-        peers.into_iter().filter(|peer| !peer.own && peer_state(&peer.state) != Some(PeerState::Up));
+    let unheard = peers.into_iter().filter(|peer| !peer.own && peer.state != PeerStanding::Up);
     let names: Vec<String> = unheard.map(|peer| peer.name).collect();
     Ok((!names.is_empty()).then(|| format!("does not hear {}", names.join(", "))))
 }

@@ -7,9 +7,8 @@
 use std::fmt;
 use std::path::Path;
 
-use ringbeat_admin::states::ChangeStage;
 use ringbeat_config::Config;
-use ringbeat_control::QuorumReport;
+use ringbeat_control::{ChangeStage, QuorumReport};
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::policy::desired::Properties;
 use ringbeat_core::policy::status::{NodeState, Status};
@@ -81,8 +80,7 @@ impl Electorate {
         let members = here.fold(0u64, |set, node| set | bit(slot(node.id)));
         let survivor = report.nodes.iter().find(|node| report.survivor.as_ref() == Some(&node.name));
         let tie_breaker = report.nodes.iter().find(|node| report.tie_breaker.as_ref() == Some(&node.name));
-        let is_joint =
-            report.change.as_ref().is_some_and(|change| ChangeStage::of(&change.stage) == ChangeStage::Joint);
+        let is_joint = report.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
         Self {
             nodes: report.nodes.iter().map(|node| (node.name.clone(), slot(node.id))).collect(),
             is_backed: report.total_votes > voters.of(members),

@@ -9,7 +9,6 @@ use std::thread;
 use std::time::Duration;
 
 use ringbeat_admin::measure::{MeasureRequest, NodeHearing, NodeHistory};
-use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_control::{Client, ClientError};
 
 use super::model::{ClusterNews, EVENTS_KEPT, Job, News};
@@ -84,12 +83,8 @@ fn poll_snapshots(cluster: &Cluster<'_>, feed: &Feed<News>) -> Option<()> {
     let mut labels = AddressLabels::default();
     let mut fetch = || {
         let mut client: Client = Client::connect(cluster.socket)?;
-        let (snapshot, details) = (client.snapshot()?, SnapshotDetails::fetch(&mut client)?);
-        Ok::<_, ClientError>(ClusterNews {
-            addresses: labels.current(cluster, &snapshot).clone(),
-            snapshot,
-            details,
-        })
+        let snapshot = client.snapshot()?;
+        Ok::<_, ClientError>(ClusterNews { addresses: labels.current(cluster, &snapshot).clone(), snapshot })
     };
     loop {
         feed.send(News::Cluster(fetch().map(Box::new).map_err(|error| Failure::from(error).message())))?;

@@ -19,13 +19,13 @@ fn full_name(resource: &ResourceSnapshot) -> String {
 }
 
 pub(super) fn resources(model: &TopModel) -> PaneContent {
-    let ClusterNews { snapshot, details, addresses } = &model.cluster;
+    let ClusterNews { snapshot, addresses } = &model.cluster;
     let (resources, configured) = (&snapshot.failover.resources, &snapshot.status.addresses);
     let kind = |resource: &ResourceSnapshot| {
         addresses.get(&resource.name).map_or_else(|| resource.agent.clone(), ToString::to_string)
     };
     let names = resources.iter().map(full_name).chain(configured.iter().map(|entry| entry.address.clone()));
-    let names = names.chain(details.checks().map(|(_, name, _)| name.clone()));
+    let names = names.chain(snapshot.checks().map(|(_, name, _)| name.clone()));
     let name_width: usize = names.map(|name| name.width()).max().unwrap_or(0).min(NAME_MAX);
     let kind_width: usize =
         resources.iter().map(|resource| kind(resource).width()).fold(11, usize::max).min(NAME_MAX);
@@ -38,7 +38,7 @@ pub(super) fn resources(model: &TopModel) -> PaneContent {
             row = row.with(placement).plain("  ");
         }
         let is_own = |name: &str| name.split(':').next() == Some(&resource.name);
-        let restarts: u64 = details
+        let restarts: u64 = snapshot
             .restarts
             .iter()
             .filter(|restarts| is_own(&restarts.resource))
@@ -63,7 +63,7 @@ pub(super) fn resources(model: &TopModel) -> PaneContent {
         row: label(&entry.address, "[[address]]").with(words::holder(snapshot, entry)),
         needs_attention: entry.holder.is_none(),
     };
-    let checks = details.checks().map(|(kind, name, results)| {
+    let checks = snapshot.checks().map(|(kind, name, results)| {
         let state: words::Toned = words::check_state(results);
         Entry {
             key: format!("{kind} {name}"),

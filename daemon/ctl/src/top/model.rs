@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
 use ringbeat_admin::measure::{HistorySpan, MeasureRequest, NodeHearing, NodeHistory};
-use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_control::{ClusterSnapshot, EventRecord};
 
 use crate::terminal::{Pager, Row};
@@ -16,7 +15,6 @@ const STALE_SECONDS: u32 = 3;
 #[derive(Debug)]
 pub(super) struct ClusterNews {
     pub(super) snapshot: ClusterSnapshot,
-    pub(super) details: SnapshotDetails,
     /// By resource.
     pub(super) addresses: BTreeMap<String, IpAddr>,
 }
@@ -175,11 +173,7 @@ impl TopModel {
         let mut panes: [PaneState; 4] = Default::default();
         panes[Pane::Nodes as usize].selected = Some(snapshot.status.node_name.clone());
         Self {
-            cluster: ClusterNews {
-                snapshot,
-                details: SnapshotDetails::default(),
-                addresses: BTreeMap::new(),
-            },
+            cluster: ClusterNews { snapshot, addresses: BTreeMap::new() },
             error: None,
             age_seconds: 0,
             matrix: BTreeMap::new(),

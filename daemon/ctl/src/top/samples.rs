@@ -5,17 +5,15 @@ use std::collections::BTreeMap;
 use ringbeat_admin::measure::{
     EdgeRecorder, EdgeSecond, Hearing, HistorySpan, LinkHearing, NodeHearing, NodeHistory, PeerHearing,
 };
-use ringbeat_admin::readiness::ServiceRestarts;
-use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_control::{
     ClusterSnapshot, EdgeState, FailoverSnapshot, HealthLevel, InstanceSnapshot, InstanceState, LinkState,
-    MemberState, NodeSnapshot, QuorumReport, ResourceSnapshot,
+    MemberState, NodeSnapshot, QuorumReport, ResourceSnapshot, ServiceRestarts,
 };
 
 use crate::render::samples;
 
 /// A healthy cluster with two links, whose first resources are the group `web`.
-pub(crate) fn cluster(nodes: u8, resources: usize) -> (ClusterSnapshot, SnapshotDetails) {
+pub(crate) fn cluster(nodes: u8, resources: usize) -> ClusterSnapshot {
     let node = |id: u8| NodeSnapshot {
         id,
         name: format!("n{id}"),
@@ -38,7 +36,7 @@ pub(crate) fn cluster(nodes: u8, resources: usize) -> (ClusterSnapshot, Snapshot
         let group = (position < 2).then(|| "web".to_owned());
         ResourceSnapshot { name, agent: agent.to_owned(), group, instances, ..ResourceSnapshot::default() }
     };
-    let mut link = (*samples::detailed_links()[0]).clone();
+    let mut link = samples::links().remove(0);
     link.state = LinkState::Up;
     for peer in &mut link.peers {
         peer.state = EdgeState::Up;
@@ -75,16 +73,23 @@ pub(crate) fn cluster(nodes: u8, resources: usize) -> (ClusterSnapshot, Snapshot
         stats: Default::default(),
         timings: Vec::new(),
         events: Default::default(),
+        readiness: Vec::new(),
+        drills: Vec::new(),
+        tracks: Default::default(),
+        pings: Default::default(),
+        restarts: Vec::new(),
+        claims: Default::default(),
+        operations: Vec::new(),
+        hooks: Default::default(),
     };
     let [resource, node, exit] = ["nginx", "n1", "killed by signal 9"].map(str::to_owned);
-    let details = SnapshotDetails {
+    ClusterSnapshot {
         tracks: [("proxy".to_owned(), snapshot.nodes.iter().map(|node| (node.name.clone(), true)).collect())]
             .into(),
         restarts: vec![ServiceRestarts { resource, node, count: 3, time_ms: snapshot.time_ms, exit }],
         hooks: [("0", "native"), ("1", "tc")].map(|(id, hook)| (id.to_owned(), hook.to_owned())).into(),
-        ..SnapshotDetails::default()
-    };
-    (snapshot, details)
+        ..snapshot
+    }
 }
 
 /// On the second link, the frames of the last node do not reach n2. On the first, n1 and n3 have a long round trip.

@@ -9,10 +9,10 @@ use crate::render::assert_golden;
 use crate::terminal::{FullScreen as _, capture};
 
 fn screen(nodes: u8, width: usize, may_change: bool) -> TopScreen {
-    let (snapshot, details) = samples::cluster(nodes, 3);
+    let snapshot = samples::cluster(nodes, 3);
     let mut screen = TopScreen { model: TopModel::new(snapshot.clone(), may_change, false), feeds: None };
     let addresses = [("vip".to_owned(), "192.0.2.100".parse().unwrap())].into();
-    screen.take(News::Cluster(Ok(Box::new(ClusterNews { snapshot, details, addresses }))));
+    screen.take(News::Cluster(Ok(Box::new(ClusterNews { snapshot, addresses }))));
     screen.take(News::Matrix(samples::matrix(nodes)));
     for event in crate::render::samples::events() {
         screen.take(News::Event { event: Box::new(event), is_first: false });

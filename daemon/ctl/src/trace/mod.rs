@@ -64,11 +64,8 @@ impl TraceOptions {
             // The file may leave the interface to the daemon, which is asked last, because it may hang.
             let configured = config.links().iter().map(|link| (link.id(), link.interface().unwrap_or("-")));
             let id: u8 = link_name::resolve(name, configured).or_else(|unknown| {
-                let running = cluster
-                    .client()
-                    .ok()
-                    .and_then(|mut client| client.detailed_links().ok())
-                    .ok_or(unknown)?;
+                let running =
+                    cluster.client().ok().and_then(|mut client| client.link().ok()).ok_or(unknown)?;
                 link_name::resolve(name, running.iter().map(|link| (link.id, link.interface.as_str())))
             })?;
             links |= 1 << id;

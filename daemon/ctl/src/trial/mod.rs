@@ -11,7 +11,7 @@ use clap::Args;
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::readiness::awaits_checks;
 use ringbeat_admin::span::Span;
-use ringbeat_admin::states::StoreState;
+use ringbeat_control::StoreState;
 use ringbeat_core::policy::desired::Migration;
 
 pub(crate) use self::node_file::beside_corosync;
@@ -80,7 +80,7 @@ fn begin(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<(), Failu
     // The daemons may have been started a moment ago.
     poll::until::<Failure>(JOIN_TIME, POLL, || {
         let mut client = cluster.client()?;
-        let is_settled = StoreState::of(&client.state(None)?.standing) == StoreState::Settled;
+        let is_settled = client.state(None)?.standing == StoreState::Settled;
         Ok(is_settled && client.quorum()?.nodes.iter().all(|node| node.member))
     })?;
     let (before, version) = desired::current(cluster.socket)?;

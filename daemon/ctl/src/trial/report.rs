@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use ringbeat_admin::outlook::{Deed, Outlook, named};
-use ringbeat_admin::readiness::LossForecast;
-use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_config::Timing;
-use ringbeat_control::{EventRecord, ScriptEvent};
+use ringbeat_control::{EventRecord, LossForecast, ScriptEvent};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Kind, Role};
 use ringbeat_core::policy::scene::settle;
@@ -92,7 +90,7 @@ impl TrialReport {
             node: cluster.own()?,
             resources: resources.collect(),
             actions: Outlook::new(desired, status).steps,
-            readiness: SnapshotDetails::fetch(&mut client)?.readiness,
+            readiness: client.snapshot()?.readiness,
             events,
             watched_s: snapshot.status.uptime_ms / 1000,
             timeout_ms: snapshot.links.iter().map(|it| it.deadline_us / 1000).max().unwrap_or(0),

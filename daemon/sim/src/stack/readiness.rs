@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_admin::readiness::{Forecaster, LossForecast, MembershipFacts, Outcome, StandbyFacts};
+use ringbeat_admin::readiness::{Forecaster, MembershipFacts, StandbyFacts};
+use ringbeat_control::{LossForecast, LossOutcome};
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::desired::{Desired, Kind, NoQuorumPolicy, PlacementStrategy, Role};
 
@@ -145,7 +146,7 @@ fn service(world: &World) -> Service {
 /// When the last resource is to start elsewhere.
 pub(super) fn last_takeover_ms(forecast: &LossForecast) -> u64 {
     let times = forecast.effects.iter().filter_map(|effect| match effect.outcome {
-        Outcome::Takeover { after_ms, .. } => Some(after_ms),
+        LossOutcome::Takeover { after_ms, .. } => Some(after_ms),
         _ => None,
     });
     times.max().unwrap_or(0)
@@ -171,8 +172,8 @@ fn compare(number: u64, met: &mut BTreeMap<&'static str, u64>) -> (Vec<Broken>, 
         let then = after.get(name).filter(|(is_promoted, _)| is_promoted >= was_promoted);
         let (kind, is_true) = match outcome {
             None => ("stays", then.is_some_and(|(_, then)| then.is_subset(nodes))),
-            Some(Outcome::Pinned) => ("pinned", then.is_none()),
-            Some(Outcome::Outage { reason }) => {
+            Some(LossOutcome::Pinned) => ("pinned", then.is_none()),
+            Some(LossOutcome::Outage { reason }) => {
                 let causes = [
                     "quorum",
                     "no fence device",
@@ -185,7 +186,7 @@ fn compare(number: u64, met: &mut BTreeMap<&'static str, u64>) -> (Vec<Broken>, 
                 ];
                 (causes.into_iter().find(|it| reason.contains(it)).unwrap_or("other outage"), then.is_none())
             }
-            Some(Outcome::Takeover { node, after_ms, promoted, fenced }) => {
+            Some(LossOutcome::Takeover { node, after_ms, promoted, fenced }) => {
                 let in_time =
                     after_ms.saturating_sub(60)..after_ms + AGENTS_MS + u64::from(*fenced) * DEVICE_MS;
                 let began_ms = since_ms

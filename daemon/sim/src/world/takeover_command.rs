@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ringbeat_admin::former_engine::TakeoverQuery;
+use ringbeat_control::FailoverPhase;
 use ringbeat_core::node::admin::migration::{
     EngineKind, EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStage, TakeoverStep,
 };
@@ -235,7 +236,8 @@ impl World {
             });
         let now_ns: u64 = self.local_ns(slot);
         (is_applied
-            && self.daemon(slot).failover.reporter(None, now_ns).report().ok()?.report.standing == "idle")
+            && self.daemon(slot).failover.reporter(None, now_ns).report().ok()?.standing
+                == FailoverPhase::Idle)
             .then_some(true)
     }
 

@@ -1,6 +1,7 @@
 //! The calls by which pcs and Proxmox say that the absent nodes are off.
 
 use anyhow::{Result, ensure};
+use ringbeat_control::PeerStanding;
 use ringbeat_lab::{StartOptions, pacemaker::run};
 
 use super::{cluster, is_refused, output, prepare, shows};
@@ -50,7 +51,7 @@ pub(super) fn expected_votes(ctx: &mut Ctx) -> Result<()> {
     ctx.step("it is off");
     lab.crash("n2")?;
     wait("n2 is silent", || {
-        Ok(client(&n1)?.peers()?.iter().any(|it| it.name == "n2" && it.state == "down"))
+        Ok(client(&n1)?.peers()?.iter().any(|it| it.name == "n2" && it.state == PeerStanding::Down))
     })?;
     // There is no wait to cancel.
     run(&n1, CANCEL_WAIT)?;

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_admin::readiness::LossForecast;
-use ringbeat_admin::snapshot::SnapshotDetails;
+use ringbeat_control::LossForecast;
 use ringbeat_lab::bench::failover::services::apply;
 use ringbeat_lab::lab::state_disk::{DiskFiller, FileSystem};
 use ringbeat_lab::{Lab, LabSpec, Node};
@@ -132,7 +131,7 @@ fn judge(lab: &Lab, case: &MistakeCase) -> Result<&'static str> {
         ensure!(code != 0 && page.contains(words), "false OK, or no warning with {words:?}: {page}");
     }
 
-    let forecasts: Vec<LossForecast> = SnapshotDetails::fetch(&mut client(&asker)?)?.readiness;
+    let forecasts: Vec<LossForecast> = client(&asker)?.snapshot()?.readiness;
     if forecasts.is_empty() {
         ensure!(code != 0, "OK without a forecast: {page}");
         return Ok("no quorum there, and no forecast");

@@ -24,7 +24,7 @@ use crate::{
     support::{
         commands::command,
         drivers::{driver_program, stdout},
-        expect::{PATIENCE, all_up, client, detailed_link, edge, status, wait},
+        expect::{PATIENCE, all_up, client, edge, link, status, wait},
         floating_ip::{ADDRESS, AWAY_MS, answers, holder, patient, whole},
         node_config::configure,
     },
@@ -71,7 +71,7 @@ impl TestBed<'_> {
     fn start(&self) -> Result<()> {
         self.lab.start_all()?;
         self.check()?;
-        let link = detailed_link(&self.n1, 0)?;
+        let link = link(&self.n1, 0)?;
         ensure!(link.datapath.hook.name() == self.setup.hook(), "{}", link.choice());
         ensure!(command(&self.n1, &["status"])?.1.contains(&link.choice()), "`status` lacks the choice");
         if self.setup.1 == Layout::Bond {

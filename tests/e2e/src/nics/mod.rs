@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_control::{DatapathHook, DatapathReason};
+use ringbeat_control::{DatapathHook, DatapathReason, StoreState};
 use ringbeat_lab::{Lab, LabSpec, Node, bench::failover::services::apply};
 
 use self::setups::{Layout, Nic, Setup, ip};
@@ -19,7 +19,7 @@ use crate::{
     support::{
         commands::shell,
         drivers::{driver_program, stdout},
-        expect::{PATIENCE, all_up, client, cluster, detailed_link, link, wait},
+        expect::{PATIENCE, all_up, client, cluster, link, wait},
         floating_ip::{holder, whole},
         node_config::{configure, restart},
         resources::LONG,
@@ -81,7 +81,7 @@ fn other_traffic_comes(ctx: &mut Ctx) -> Result<()> {
     let (n1, n2, n3) = (lab.node("n1")?, lab.node("n2")?, lab.node("n3")?);
     let uses_tc = |node: &Node<'_>, id: u8, reason: DatapathReason| {
         wait(reason.text(), || {
-            let found = detailed_link(node, id)?.datapath;
+            let found = link(node, id)?.datapath;
             Ok((found.hook, found.reason) == (DatapathHook::Tc, reason)
                 && driver_program(node, &format!("hb{id}"))?.is_none())
         })
@@ -95,17 +95,14 @@ fn other_traffic_comes(ctx: &mut Ctx) -> Result<()> {
         uses_tc(&n3, 0, DatapathReason::DefaultRoute)
     })?;
     for node in lab.nodes() {
-        ensure!(
-            detailed_link(&node, 1)?.datapath.hook == DatapathHook::Native,
-            "the other link has changed too"
-        );
+        ensure!(link(&node, 1)?.datapath.hook == DatapathHook::Native, "the other link has changed too");
     }
     ctx.step("the next start remembers a route that comes late");
     ip(&n1, "route del default")?;
     restart(&n1)?;
     uses_tc(&n1, 0, DatapathReason::SharedBefore)?;
     ctx.step("a floating IP counts on the standbys too");
-    wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+    wait("the store takes changes", || Ok(client(&n1)?.state(None)?.standing == StoreState::Settled))?;
     apply(
         &n1,
         "[cluster]\nstonith_enabled = false\n[[resource]]\nname = 'ip'\nkind = 'address'\nparameters = { address = '10.77.1.100/24' }\n",

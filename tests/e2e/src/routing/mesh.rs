@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use ringbeat_control::Mode;
+use ringbeat_control::{Mode, RingState};
 use ringbeat_lab::{Lab, LabSpec, StartOptions, bench::prober::Prober, boottime_ns};
 
 use super::{NODES, cable, follow, node_file};
@@ -30,7 +30,7 @@ fn is_complete(lab: &Lab) -> Result<()> {
     all_up(lab)?;
     whole(lab)?;
     lab.nodes().try_for_each(|node| {
-        wait("the ring is operational", || Ok(status(&node)?.ring.state == "operational"))
+        wait("the ring is operational", || Ok(status(&node)?.ring.state == RingState::Operational))
     })
 }
 

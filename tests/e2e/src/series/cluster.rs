@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use ringbeat_control::{FailoverPhase, StoreState};
 use ringbeat_lab::{
     Cut, Lab, LabSpec, Node,
     bench::{failover::services::apply, prober::Prober},
@@ -433,9 +434,9 @@ agent = {fence:?}
             let is_well = said.quorate
                 && said.view.as_ref().is_some_and(|view| view.members == running)
                 && client.quorum()?.change.is_none()
-                && state.standing == "settled"
+                && state.standing == StoreState::Settled
                 && (!is_writable || state.trouble.is_none())
-                && (!is_worker || client.failover()?.standing == "idle");
+                && (!is_worker || client.failover()?.standing == FailoverPhase::Idle);
             if !is_well {
                 let standing = client.failover()?.standing;
                 return Ok(Some(format!("{} is {standing} in {:?}, with {state:?}", node.name(), said.view)));

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_admin::doctor::{Health, cluster_findings};
-use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_control::ClusterSnapshot;
 use ringbeat_lab::{Lab, Node};
 
@@ -23,7 +22,7 @@ pub(super) fn judge_forecast(lab: &Lab, model: &Model, step: Step) -> Result<()>
     for index in model.running().filter(|index| !model.is_witness(*index)) {
         let node: Node<'_> = lab.node(&name(index))?;
         eventually(|| {
-            let forecasts = SnapshotDetails::fetch(&mut client(&node)?)?.readiness;
+            let forecasts = client(&node)?.snapshot()?.readiness;
             ensure!(
                 forecasts.iter().any(|forecast| forecast.node == name(lost) && forecast.ready),
                 "{} foretells {forecasts:?}",

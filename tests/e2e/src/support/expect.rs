@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use ringbeat_control::{
-    Client, DetailedLinkReport, EdgeReport, EdgeState, EventRecord, LinkReport, PeerReport, Status,
+    Client, EdgeReport, EdgeState, EventRecord, LinkReport, PeerReport, PeerStanding, Status,
 };
 use ringbeat_lab::{
     Lab, LabSpec, Node,
@@ -45,9 +45,9 @@ pub(crate) fn all_up(lab: &Lab) -> Result<()> {
     let all = lab.nodes().collect::<Vec<_>>();
     wait("all links are up everywhere", || {
         let up = |node: &Node<'_>| {
-            Ok(others(node)?
-                .iter()
-                .all(|peer| peer.state == "up" && peer.links.iter().all(|link| link.state == EdgeState::Up)))
+            Ok(others(node)?.iter().all(|peer| {
+                peer.state == PeerStanding::Up && peer.links.iter().all(|link| link.state == EdgeState::Up)
+            }))
         };
         all.iter().map(up).try_fold(true, |all, one: Result<bool>| Ok(all && one?))
     })
@@ -94,11 +94,7 @@ pub(crate) fn status(node: &Node<'_>) -> Result<Status> {
 
 /// What the node says of one of its links.
 pub(crate) fn link(node: &Node<'_>, id: u8) -> Result<LinkReport> {
-    Ok(detailed_link(node, id)?.report)
-}
-
-pub(crate) fn detailed_link(node: &Node<'_>, id: u8) -> Result<DetailedLinkReport> {
-    let links = client(node)?.detailed_links()?;
+    let links = client(node)?.link()?;
     links.into_iter().find(|link| link.id == id).with_context(|| format!("{} has no link {id}", node.name()))
 }
 
@@ -124,7 +120,7 @@ pub(crate) fn peer(node: &Node<'_>, name: &str) -> Result<PeerReport> {
 
 /// Waits until `ringbeat peers` has this state for a peer.
 pub(crate) fn is_called(node: &Node<'_>, name: &str, state: &str) -> Result<()> {
-    wait(&format!("{} calls {name} {state}", node.name()), || Ok(peer(node, name)?.state == state))
+    wait(&format!("{} calls {name} {state}", node.name()), || Ok(peer(node, name)?.state.name() == state))
 }
 
 /// Probes to a peer on a link that were lost; the one on its way not counted.

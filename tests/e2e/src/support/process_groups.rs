@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use ringbeat_client::{Client, Event, Member, Reason};
+use ringbeat_control::RingState;
 use ringbeat_lab::{Lab, LabSpec, Node};
 
 use super::expect::{all_up, status, wait};
@@ -30,7 +31,7 @@ pub(crate) fn turns(lab: &Lab, names: &[&str]) -> Result<()> {
         wait(&format!("the ring of {name} turns with {names:?}"), || {
             let status = status(&lab.node(name)?)?;
             let view = status.view.map(|view| (view.epoch, view.members)).unwrap_or_default();
-            Ok(status.ring.state == "operational" && view.0 == status.ring.epoch && view.1 == names)
+            Ok(status.ring.state == RingState::Operational && view.0 == status.ring.epoch && view.1 == names)
         })?;
     }
     Ok(())

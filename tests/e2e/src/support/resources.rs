@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_control::FailoverReport;
+use ringbeat_control::{FailoverPhase, FailoverReport};
 use ringbeat_core::policy::{
     Status,
     desired::Role,
@@ -55,16 +55,17 @@ pub(crate) fn stays(lab: &Lab, node: &Option<String>) -> Result<()> {
 }
 
 pub(crate) fn report(node: &Node<'_>) -> Result<(FailoverReport, Option<Status>)> {
-    let answer = client(node)?.detailed_failover()?;
+    let answer = client(node)?.failover()?;
     let status = ringbeat_adapters::released_status::read(&answer)?;
-    Ok((answer.report, status))
+    Ok((answer, status))
 }
 
 /// All nodes are there, and nothing is left to do, as this one knows it.
 pub(crate) fn is_at_rest(node: &Node<'_>) -> Result<bool> {
     let (report, status) = report(node)?;
     let is_there = |node: &NodeStatus| node.state == NodeState::Online;
-    Ok(report.standing == "idle" && status.is_some_and(|status| status.nodes.iter().all(is_there)))
+    Ok(report.standing == FailoverPhase::Idle
+        && status.is_some_and(|status| status.nodes.iter().all(is_there)))
 }
 
 /// The nodes on which a resource runs, as this one knows it.

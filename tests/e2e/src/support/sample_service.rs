@@ -1,6 +1,7 @@
 //! A cluster with one service on n1, for the tests of commands that report.
 
 use anyhow::{Context as _, Result};
+use ringbeat_control::FailoverPhase;
 use ringbeat_lab::{Lab, LabSpec, bench::failover::services::apply};
 
 use super::{
@@ -27,6 +28,8 @@ pub(crate) fn web_runs(lab: &Lab, is_wanted: impl Fn(&str) -> bool) -> Result<St
     let n2 = lab.node("n2")?;
     // An instance on a lost node is still listed.
     let found = || runs_on(&n2, "web").map(|nodes| nodes.into_iter().find(|node| is_wanted(node)));
-    wait("web runs where it should", || Ok(report(&n2)?.0.standing == "idle" && found()?.is_some()))?;
+    wait("web runs where it should", || {
+        Ok(report(&n2)?.0.standing == FailoverPhase::Idle && found()?.is_some())
+    })?;
     found()?.context("web runs nowhere")
 }

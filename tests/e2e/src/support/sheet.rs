@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::FailoverPhase;
 use ringbeat_core::policy::{desired::Role, status::NodeState};
 use ringbeat_lab::{Lab, Node};
 
@@ -202,7 +203,9 @@ pub(crate) fn note(lab: &Lab, line: &str) -> Result<()> {
 /// Where it runs in this role or a higher one, as this node knows it; nothing as long as something is left to do.
 pub(crate) fn settled(node: &Node<'_>, resource: &str, role: Role) -> Result<Vec<String>> {
     let (report, status) = report(node)?;
-    let Some(status) = status.filter(|_| report.standing == "idle") else { return Ok(Vec::new()) };
+    let Some(status) = status.filter(|_| report.standing == FailoverPhase::Idle) else {
+        return Ok(Vec::new());
+    };
     let is_there =
         |name: &String| status.nodes.iter().any(|node| node.name == *name && node.state == NodeState::Online);
     let found = status.instances.iter().filter(|it| it.resource == resource && it.role >= role);

@@ -99,7 +99,7 @@ impl Manager {
         }
         let (report, status) = report(node)?;
         let members = status.iter().flat_map(|it| &it.nodes).filter(|it| it.state == NodeState::Online);
-        let is_done = matches!(report.standing.as_str(), "idle" | "empty") || report.trouble.is_some();
+        let is_done = report.standing.is_settled() || report.trouble.is_some();
         Ok(is_done && members.map(|it| &it.name).eq(online))
     }
 }

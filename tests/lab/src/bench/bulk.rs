@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{Args, ValueEnum, value_parser};
-use ringbeat_control::Client;
+use ringbeat_control::{Client, FailoverPhase};
 use ringbeat_core::policy::Status;
 use serde::Serialize;
 
@@ -204,7 +204,7 @@ fn configure(lab: &Lab, text: &str, count: u16) -> Result<BTreeSet<String>> {
     loop {
         thread::sleep(POLL);
         let report = Client::connect(&node.socket()?)?.failover()?;
-        if let Some(status) = report.status.filter(|_| report.standing == "idle") {
+        if let Some(status) = report.status.filter(|_| report.standing == FailoverPhase::Idle) {
             let status: Status = toml::from_str(&status).context("the status")?;
             let active = status.instances.into_iter().filter(|instance| instance.role.is_active());
             let nodes: BTreeMap<_, _> = active.map(|instance| (instance.resource, instance.node)).collect();

@@ -13,6 +13,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use ringbeat_client::{Client, Event};
+use ringbeat_control::RingState;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -183,7 +184,7 @@ fn all_turn(lab: &Lab) -> Result<()> {
         loop {
             let status = ringbeat_control::Client::connect(&node.socket()?)?.status()?;
             let members = status.view.as_ref().map_or(0, |view| view.members.len());
-            if status.ring.state == "operational" && members == usize::from(lab.spec().nodes) {
+            if status.ring.state == RingState::Operational && members == usize::from(lab.spec().nodes) {
                 break;
             }
             ensure!(Instant::now() < end, "the ring of {} does not turn: {:?}", node.name(), status.ring);

@@ -16,7 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_control::Client;
+use ringbeat_control::{Client, StoreState};
 use serde::Serialize;
 
 use super::machine::{Machine, MachineReport};
@@ -145,7 +145,7 @@ fn settled(client: &mut Client) -> Result<Option<String>> {
     let end = Instant::now() + PATIENCE;
     loop {
         let state = client.state(None)?;
-        if state.standing == "settled" {
+        if state.standing == StoreState::Settled {
             return Ok(state.version);
         }
         ensure!(Instant::now() < end, "the state is {} after {PATIENCE:?}", state.standing);

@@ -63,10 +63,9 @@ pub(crate) fn wait_for_peers(node: &Node<'_>, wanted: &str, patience: Duration) 
     loop {
         let peers = peers(node);
         let others = |peers: &[PeerReport]| {
-            peers
-                .iter()
-                .filter(|peer| !peer.own)
-                .all(|peer| peer.state == wanted && peer.links.iter().all(|link| link.state.name() == wanted))
+            peers.iter().filter(|peer| !peer.own).all(|peer| {
+                peer.state.name() == wanted && peer.links.iter().all(|link| link.state.name() == wanted)
+            })
         };
         match peers {
             Ok(peers) if others(&peers) => return Ok(()),

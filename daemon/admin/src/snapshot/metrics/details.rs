@@ -1,10 +1,9 @@
 //! The metrics of readiness, tracks and claims.
 
 use super::{MetricFamily, gauge};
-use crate::readiness::Outcome;
-use crate::snapshot::SnapshotDetails;
+use ringbeat_control::{ClusterSnapshot, LossOutcome};
 
-pub(super) const FAMILIES: &[MetricFamily<SnapshotDetails>] = &[
+pub(super) const FAMILIES: &[MetricFamily<ClusterSnapshot>] = &[
     gauge(
         "ringbeat_failover_ready",
         &["node"],
@@ -20,7 +19,7 @@ pub(super) const FAMILIES: &[MetricFamily<SnapshotDetails>] = &[
         |it, out| {
             for loss in &it.readiness {
                 let delays = loss.effects.iter().filter_map(|effect| match effect.outcome {
-                    Outcome::Takeover { after_ms, .. } => Some(after_ms),
+                    LossOutcome::Takeover { after_ms, .. } => Some(after_ms),
                     _ => None,
                 });
                 delays.max().into_iter().for_each(|ms| out.number(&[&loss.node], ms as f64 / 1e3));

@@ -17,8 +17,6 @@ use prometheus_client::registry::Registry;
 use ringbeat_control::text::printable;
 use ringbeat_control::{ClusterSnapshot, TimeBuckets};
 
-use super::SnapshotDetails;
-
 /// The media type of [`encode`].
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
@@ -121,20 +119,20 @@ impl<T> MetricFamily<T> {
 }
 
 #[derive(Debug)]
-struct SnapshotCollector(Arc<ClusterSnapshot>, SnapshotDetails);
+struct SnapshotCollector(Arc<ClusterSnapshot>);
 
 impl Collector for SnapshotCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         native::FAMILIES.iter().try_for_each(|family| family.encode(&self.0, &mut encoder))?;
-        details::FAMILIES.iter().try_for_each(|family| family.encode(&self.1, &mut encoder))?;
+        details::FAMILIES.iter().try_for_each(|family| family.encode(&self.0, &mut encoder))?;
         exporter::FAMILIES.iter().try_for_each(|family| family.encode(&self.0, &mut encoder))
     }
 }
 
 /// All metrics of a snapshot.
-pub fn encode(snapshot: Arc<ClusterSnapshot>, details: SnapshotDetails) -> String {
+pub fn encode(snapshot: Arc<ClusterSnapshot>) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(SnapshotCollector(snapshot, details)));
+    registry.register_collector(Box::new(SnapshotCollector(snapshot)));
     // Writing to a string does not fail.
     let _ = prometheus_text::encode(&mut text, &registry);
     text

@@ -2,13 +2,12 @@
 
 use ringbeat_control::{
     ClusterSnapshot, EdgeReport, EdgeState, HealthLevel, InstanceSnapshot, LinkReport, LinkState,
-    MemberState, ResourceSnapshot, TimeBuckets,
+    MemberState, ResourceSnapshot, RingState, TimeBuckets,
 };
 
 use super::{MetricFamily, SampleWriter, counter, gauge, histogram};
 use crate::outlook::named;
 use crate::snapshot::event_counter::DETECTIONS;
-use crate::states::{RingState, is_pending};
 
 /// Powers of two from 4 µs to 134 ms.
 const TRIP_BOUNDS_NS: [u64; 16] = {
@@ -212,7 +211,7 @@ pub(super) const FAMILIES: &[MetricFamily] = &[
         out.number(&[], it.stats.stalled_ms / 1e3);
     }),
     gauge("ringbeat_ring_operational", &[], "1 if the ring delivers messages.", |it, out| {
-        out.count(&[], RingState::of(&it.status.ring.state) == RingState::Operational);
+        out.count(&[], it.status.ring.state == RingState::Operational);
     }),
     counter("ringbeat_ring_token_losses_total", &[], "Times that the ring lost its token.", |it, out| {
         out.count(&[], it.status.ring.lost);
@@ -279,7 +278,7 @@ pub(super) const FAMILIES: &[MetricFamily] = &[
         },
     ),
     gauge("ringbeat_fencings_pending", &[], "Fencing actions in progress.", |it, out| {
-        out.count(&[], it.failover.fencings.iter().filter(|fencing| is_pending(fencing)).count());
+        out.count(&[], it.failover.fencings.iter().filter(|fencing| fencing.is_pending()).count());
     }),
     counter(
         "ringbeat_fencings_total",

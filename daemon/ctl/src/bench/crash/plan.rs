@@ -8,7 +8,6 @@ use ringbeat_adapters::operations::SAFER_TESTS;
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::resource_index::ResourceIndex;
-use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_control::admin::{AdminAction, Operation};
 use ringbeat_control::{ClusterSnapshot, HealthLevel};
 use ringbeat_core::node::admin::{RefusalReason, SILENCE_MAX_MS, plan_silence, silence_protection_ms};
@@ -67,8 +66,8 @@ pub(super) fn await_readiness(
 ) -> Result<ClusterSnapshot, Failure> {
     let attempt = || {
         let mut client = cluster.client()?;
-        let (snapshot, details) = (client.snapshot()?, SnapshotDetails::fetch(&mut client)?);
-        let forecast = details.readiness.iter().find(|forecast| forecast.node == node);
+        let snapshot = client.snapshot()?;
+        let forecast = snapshot.readiness.iter().find(|forecast| forecast.node == node);
         let outage =
             forecast.into_iter().flat_map(|forecast| &forecast.effects).find(|effect| effect.is_outage());
         let problem: Option<String> = match (snapshot.problems.first(), outage) {

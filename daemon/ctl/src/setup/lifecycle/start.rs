@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use ringbeat_admin::states::{FailoverPhase, StoreState};
 use ringbeat_control::admin::{Operation, OperationState};
-use ringbeat_control::{ChangeReport, QuorumReport, StateReport};
+use ringbeat_control::{ChangeReport, FailoverPhase, QuorumReport, StateReport, StoreState};
 use serde_json::Value;
 
 use super::NodeSelection;
@@ -68,7 +67,7 @@ fn advance(shell: &mut NodeShell, names: &[String]) -> Result<Option<String>, Se
         return Ok(Some(format!("{} has not joined", node.name)));
     }
     let store: StateReport = ask(shell, "config history")?;
-    if StoreState::of(&store.standing) != StoreState::Settled {
+    if store.standing != StoreState::Settled {
         check_store(shell)?;
         return Ok(Some(format!("the configuration store is {}", store.standing)));
     }

@@ -2,9 +2,8 @@
 
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::span::Span;
-use ringbeat_admin::states::StoreState;
 use ringbeat_control::admin::{Operation, OperationCause, OperationState};
-use ringbeat_control::{InstanceState, QuorumNode, QuorumReport, StateReport};
+use ringbeat_control::{InstanceState, QuorumNode, QuorumReport, StateReport, StoreState};
 use ringbeat_core::policy::{Plan, Task};
 use ringbeat_core::quorum::Voters;
 use serde::Deserialize;
@@ -107,7 +106,7 @@ fn leaves_sole_survivor(
     }
     // The survivor must have the current cluster configuration.
     let store: StateReport = ask(shell, "config show")?;
-    Ok(StoreState::of(&store.standing) == StoreState::Settled)
+    Ok(store.standing == StoreState::Settled)
 }
 
 fn stop_resources(output: Output, shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {

@@ -6,7 +6,7 @@
 use clap::Args;
 use ringbeat_common::limits::LINKS_MAX;
 use ringbeat_config::{CONFIG_PATH, Config, KeyChange};
-use ringbeat_control::{ChangedKey, DetailedLinkReport, EdgeState, QuorumReport};
+use ringbeat_control::{ChangedKey, EdgeState, LinkReport, QuorumReport};
 use serde::Serialize;
 
 use super::super::error::{ErrorKind, SetupError};
@@ -114,7 +114,7 @@ fn unfinished(members: &mut [Member], own: usize) -> Result<Vec<NewLink>, SetupE
     let mut missing: Vec<u8> = Vec::new();
     let config: Config = members[own].config.clone();
     for (position, member) in members.iter_mut().enumerate() {
-        let running: Vec<DetailedLinkReport> = ask(&mut member.shell, "link")?;
+        let running: Vec<LinkReport> = ask(&mut member.shell, "link")?;
         for (index, link) in config.links().iter().enumerate() {
             let is_written: bool = member.config.links().iter().any(|known| known.id() == link.id());
             let is_idle: bool =
@@ -145,7 +145,7 @@ fn find_links(
         let mut facts: NodeFacts = survey::network(shell)?;
         config.nodes()[position].name().clone_into(&mut facts.name);
         // An interface carries one link.
-        let links: Vec<DetailedLinkReport> = ask(shell, "link")?;
+        let links: Vec<LinkReport> = ask(shell, "link")?;
         let is_taken =
             |name: &str| links.iter().any(|link| link.interface.split(',').any(|used| used == name));
         facts.addresses.retain(|address| !is_taken(&address.interface));
@@ -194,7 +194,7 @@ fn wait(
     let is_up: bool = poll::until::<SetupError>(common.wait.0, POLL_INTERVAL, || {
         problems.clear();
         for member in members.iter_mut() {
-            let links: Vec<DetailedLinkReport> = ask(&mut member.shell, "link")?;
+            let links: Vec<LinkReport> = ask(&mut member.shell, "link")?;
             for link in links.iter().filter(|link| ids.contains(&link.id)) {
                 for peer in link.peers.iter().filter(|peer| peer.state != EdgeState::Up) {
                     problems += &format!("{} does not hear {} on link {}\n", member.name, peer.name, link.id);

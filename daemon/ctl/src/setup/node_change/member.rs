@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use ringbeat_admin::states::StoreState;
 use ringbeat_config::{CONFIG_PATH, Config};
-use ringbeat_control::{QuorumReport, ReloadReport, code};
+use ringbeat_control::{QuorumReport, ReloadReport, StoreState, code};
 use ringbeat_core::policy::desired::Desired;
 use serde::Deserialize;
 

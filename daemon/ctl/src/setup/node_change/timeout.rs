@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ringbeat_config::{Config, KeyChange, Link, Timing};
-use ringbeat_control::{ChangedKey, DetailedLinkReport, LinkReport, QuorumReport};
+use ringbeat_control::{ChangedKey, LinkReport, QuorumReport};
 use serde::Serialize;
 use toml_edit::{DocumentMut, Item};
 
@@ -61,7 +61,7 @@ struct TimeoutReport {
 
 pub(crate) fn run(output: Output, options: &TimeoutOptions) -> Result<Exit, Failure> {
     let (mut members, own): (Vec<Member>, usize) = all_files::survey(output, &options.common, is_of_timing)?;
-    let reports: Vec<Vec<DetailedLinkReport>> =
+    let reports: Vec<Vec<LinkReport>> =
         SetupError::collect(members.iter_mut().map(|member| ask(&mut member.shell, "link")))?;
     let running = &reports[own];
     let mut links: Vec<u8> = link_name::resolve_all(&options.links, running)?;
@@ -69,7 +69,7 @@ pub(crate) fn run(output: Output, options: &TimeoutOptions) -> Result<Exit, Fail
         links = members[own].config.links().iter().map(Link::id).collect();
     }
     let timing: Timing = options.timing;
-    let is_shortened = |link: &&DetailedLinkReport| {
+    let is_shortened = |link: &&LinkReport| {
         links.contains(&link.id) && timing.timeout() < Duration::from_micros(link.deadline_us)
     };
     let shortened = members.iter().zip(&reports).flat_map(|(member, reports)| {
@@ -187,7 +187,7 @@ fn plan_text(
     members: &[Member],
     own: usize,
     (timing, links): (Timing, &[u8]),
-    running: &[DetailedLinkReport],
+    running: &[LinkReport],
 ) -> String {
     let mut text: String = "\n".to_owned();
     let mut is_shorter: bool = false;
@@ -339,7 +339,7 @@ fn wait(
                 problems += &format!("{}: {problem}\n", member.name);
                 continue;
             }
-            let links: Vec<DetailedLinkReport> = ask(&mut member.shell, "link")?;
+            let links: Vec<LinkReport> = ask(&mut member.shell, "link")?;
             if links.iter().any(|link| link.has_interim_timing) {
                 problems += &format!("{}: leases of the former length have not run out\n", member.name);
             }

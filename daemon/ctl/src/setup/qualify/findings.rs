@@ -6,7 +6,7 @@ use ringbeat_admin::doctor::{Finding, Health};
 use ringbeat_admin::ports::{IDLE_EXIT_MAX_US, PortFacts, ProbedPort};
 use ringbeat_admin::shell;
 use ringbeat_config::Config;
-use ringbeat_control::{DatapathHook, DetailedLinkReport, EdgeState, LinkState};
+use ringbeat_control::{DatapathHook, EdgeState, LinkReport, LinkState};
 
 use super::{NodeSurvey, interfaces};
 
@@ -228,7 +228,7 @@ fn shared_segments(nodes: &[NodeSurvey]) -> Vec<Finding> {
 
 fn shared_cards(node: &NodeSurvey) -> Vec<Finding> {
     // A bond over two cards outlives each.
-    let card = |link: &DetailedLinkReport| {
+    let card = |link: &LinkReport| {
         let cards: BTreeSet<Option<&str>> =
             interfaces(link).flat_map(|name| node.host.nics_of(name)).map(PortFacts::card).collect();
         cards.first().copied().flatten().filter(|_| cards.len() == 1).map(str::to_owned)
@@ -255,7 +255,7 @@ fn shared_cards(node: &NodeSurvey) -> Vec<Finding> {
     findings
 }
 
-fn hook(node: &NodeSurvey, link: &DetailedLinkReport) -> Option<Finding> {
+fn hook(node: &NodeSurvey, link: &LinkReport) -> Option<Finding> {
     let is_best: bool = link.datapath.lacks_xdp && link.datapath.hook == DatapathHook::Tc;
     if link.fallback.is_none() && !link.datapath.is_postponed || is_best {
         return None;
@@ -281,7 +281,7 @@ fn hook(node: &NodeSurvey, link: &DetailedLinkReport) -> Option<Finding> {
     ))
 }
 
-fn loss(node: &NodeSurvey, link: &DetailedLinkReport) -> Option<Finding> {
+fn loss(node: &NodeSurvey, link: &LinkReport) -> Option<Finding> {
     let percent: f64 =
         node.measured.as_ref()?.loss_percent(link.id).filter(|percent| *percent >= LOSS_NOTABLE_PERCENT)?;
     let found: String =
@@ -374,10 +374,9 @@ mod tests {
     /// n1 to n3, with link 0 on `a` and link 1 on `b`. Each segment lists its ports, as a node's position and a name.
     fn cluster(segments: &[&str]) -> Vec<NodeSurvey> {
         let link = |(id, interface): (u8, &str)| {
-            let mut link =
-                ringbeat_control::DetailedLinkReport::from(crate::render::samples::links().remove(0));
-            (link.report.id, link.report.interface, link.report.fallback) = (id, interface.to_owned(), None);
-            link.report.peers.clear();
+            let mut link = crate::render::samples::links().remove(0);
+            (link.id, link.interface, link.fallback) = (id, interface.to_owned(), None);
+            link.peers.clear();
             link
         };
         let node = |name: &str| NodeSurvey {

@@ -11,7 +11,7 @@ use ringbeat_admin::doctor::Health;
 use ringbeat_admin::ports::{HostPorts, ProbedPort};
 use ringbeat_admin::span::Span;
 use ringbeat_config::Config;
-use ringbeat_control::DetailedLinkReport;
+use ringbeat_control::LinkReport;
 
 use self::report::QualifyReport;
 use self::timing::Measurement;
@@ -39,7 +39,7 @@ pub(crate) struct QualifyOptions {
 #[derive(Debug, Default)]
 struct NodeSurvey {
     name: String,
-    links: Vec<DetailedLinkReport>,
+    links: Vec<LinkReport>,
     host: HostPorts,
     /// What the interfaces of its links hear. The numbers are positions in the list of surveys.
     probed: Vec<ProbedPort>,
@@ -49,13 +49,13 @@ struct NodeSurvey {
 
 impl NodeSurvey {
     /// The link that an interface belongs to.
-    fn link_of(&self, interface: &str) -> Option<&DetailedLinkReport> {
+    fn link_of(&self, interface: &str) -> Option<&LinkReport> {
         self.links.iter().find(|link| interfaces(link).any(|name| name == interface))
     }
 }
 
 /// Several only in a mesh.
-fn interfaces(link: &DetailedLinkReport) -> impl Iterator<Item = &str> {
+fn interfaces(link: &LinkReport) -> impl Iterator<Item = &str> {
     link.interface.split(',')
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn run(output: Output, arguments: &Arguments, options: &QualifyOption
     let measured: Vec<Option<Measurement>> =
         timing::measure(output, &mut shells, &nodes, options.duration.0)?;
     // A link may have failed meanwhile, and the round trips have more samples now.
-    let links: Vec<Vec<DetailedLinkReport>> = on_all(&mut shells, |_, shell| ask(shell, "link"))?;
+    let links: Vec<Vec<LinkReport>> = on_all(&mut shells, |_, shell| ask(shell, "link"))?;
     for ((node, measured), links) in nodes.iter_mut().zip(measured).zip(links) {
         (node.measured, node.links) = (measured, links);
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringbeat_admin::doctor::{Finding, Health};
 use ringbeat_admin::ports::{IdleState, Moderation, PortFacts};
 use ringbeat_config::{Config, Profile, Timing};
-use ringbeat_control::DetailedLinkReport;
+use ringbeat_control::LinkReport;
 use serde::Serialize;
 
 use super::timing::{shortest_timeout, timeout_of};
@@ -51,7 +51,7 @@ struct LinkEnd {
 }
 
 impl LinkEnd {
-    fn new(node: &NodeSurvey, link: &DetailedLinkReport) -> Self {
+    fn new(node: &NodeSurvey, link: &LinkReport) -> Self {
         let trips = || link.peers.iter().map(|peer| &peer.round_trip_us).filter(|trips| trips.count != 0);
         Self {
             link: link.id,

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ringbeat_admin::former_engine::{TakeoverAnswer, TakeoverQuery};
-use ringbeat_admin::states::{FencingOutcome, StoreState};
-use ringbeat_control::InspectionReport;
+use ringbeat_control::{FencingOutcome, InspectionReport, StoreState};
 use ringbeat_core::node::admin::migration::ResourceOwner;
 use ringbeat_core::policy::desired::Desired;
 
@@ -70,12 +69,9 @@ pub(super) fn await_owner(cluster: &Cluster<'_>, timeout: Duration) -> Option<Re
             return Ok(true);
         }
         let mut client = cluster.client()?;
-        let has_store: bool = StoreState::of(&client.state(None)?.standing) == StoreState::Settled;
-        let is_fencing: bool = client
-            .failover()?
-            .fencings
-            .iter()
-            .any(|fencing| FencingOutcome::of(&fencing.outcome) == FencingOutcome::Pending);
+        let has_store: bool = client.state(None)?.standing == StoreState::Settled;
+        let is_fencing: bool =
+            client.failover()?.fencings.iter().any(|fencing| fencing.outcome == FencingOutcome::Pending);
         let Some(answers) = ask(cluster, &TakeoverQuery::default())?.filter(|answers| !answers.is_empty())
         else {
             return Ok(false);

@@ -50,9 +50,9 @@ impl IncidentHistory {
         let mut steps: usize = 0;
         while self.world.statements.false_ones.is_empty() {
             let askers: Vec<u8> = bits(self.world.answering()).collect();
-            let problem: Option<String> = askers.iter().find_map(|slot| {
-                self.world.mon(*slot).0.problems.first().map(|problem| problem.text.clone())
-            });
+            let problem: Option<String> = askers
+                .iter()
+                .find_map(|slot| self.world.mon(*slot).problems.first().map(|problem| problem.text.clone()));
             let is_healthy: bool = self.world.defects().is_empty();
             if problem.is_none() && is_healthy {
                 return;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_admin::readiness::{LossForecast, Outcome};
+use ringbeat_control::{LossForecast, LossOutcome};
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::policy::FENCE_TURN_MS;
 use ringbeat_core::policy::desired::{OperationPhase, Resource};
@@ -39,7 +39,6 @@ impl IncidentHistory {
             forecasts.extend(
                 self.world
                     .mon(slot)
-                    .1
                     .readiness
                     .into_iter()
                     .filter(|forecast| forecast.ready && forecast.node == format!("n{lost}")),
@@ -65,14 +64,14 @@ impl IncidentHistory {
         }
         for (name, down_ms) in down_until_ms {
             for forecast in &forecasts {
-                let outcome: Option<&Outcome> = forecast
+                let outcome: Option<&LossOutcome> = forecast
                     .effects
                     .iter()
                     .find(|effect| effect.resources.contains(name))
                     .map(|effect| &effect.outcome);
                 let limit_ms: u64 = match outcome {
                     _ if forecast.delay.is_some() => watch_ms,
-                    Some(Outcome::Takeover { after_ms, fenced, .. }) => {
+                    Some(LossOutcome::Takeover { after_ms, fenced, .. }) => {
                         after_ms + AGENTS_MS + u64::from(*fenced) * DEVICE_MS
                     }
                     _ => AGENTS_MS,

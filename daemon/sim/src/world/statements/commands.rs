@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use ringbeat_adapters::client_networks;
 use ringbeat_adapters::link_watch::edge_state;
-use ringbeat_adapters::operations::standing_name;
+use ringbeat_adapters::operations::store_state;
 use ringbeat_adapters::report::FailoverSample;
 use ringbeat_admin::doctor::{self, Finding, Health, NodeCheck};
 use ringbeat_admin::readiness::MembershipFacts;
-use ringbeat_admin::snapshot::{self, NodeSample, SnapshotDetails, SnapshotInputs, witness};
+use ringbeat_admin::snapshot::{self, NodeSample, SnapshotInputs, witness};
 use ringbeat_admin::why::{self, Change, HistoryQuery, NodeHistory};
 use ringbeat_control::{
-    Bpf, ClusterSnapshot, DaemonState, DetailedLinkReport, EdgeReport, EventRecord, FindingReport,
-    InspectionReport, LeaseReport, LinkReport, LinkState, Mode, PeerReport, Quantiles, QuorumNode,
-    QuorumReport, Realtime, RingReport, StateReport, Stats, Status, Votes,
+    Bpf, ClusterSnapshot, DaemonState, DatapathHook, DatapathReport, EdgeReport, EventRecord, FindingReport,
+    InspectionReport, LeaseReport, LinkReport, LinkState, Mode, PeerReport, PeerStanding, Quantiles,
+    QuorumNode, QuorumReport, Realtime, RingReport, RingState, StateReport, Stats, Status, Votes,
 };
 use ringbeat_core::membership::choice::bits;
 
@@ -21,12 +21,12 @@ use crate::world::plan::{MS, US};
 use crate::world::{World, store};
 
 impl World {
-    pub(crate) fn mon(&mut self, slot: u8) -> (ClusterSnapshot, SnapshotDetails) {
-        let (mut snapshot, details) = self.snapshot(slot);
+    pub(crate) fn mon(&mut self, slot: u8) -> ClusterSnapshot {
+        let mut snapshot = self.snapshot(slot);
         if witness::is_witness(&snapshot) {
             let mut answers = InspectionReport::default();
             for member in bits(self.askable(slot)) {
-                let what: String = witness::encode_problems(&self.snapshot(member).0).unwrap_or_default();
+                let what: String = witness::encode_problems(&self.snapshot(member)).unwrap_or_default();
                 answers.findings.push(FindingReport {
                     node: format!("n{member}"),
                     of: witness::PROBLEMS.to_owned(),
@@ -37,12 +37,12 @@ impl World {
             }
             witness::adopt_problems(&mut snapshot, &answers);
         }
-        (snapshot, details)
+        snapshot
     }
 
     /// Without the checks of ringbeat.toml and of the kernel.
     pub(crate) fn doctor(&mut self, slot: u8) -> Vec<Finding> {
-        let (snapshot, details) = self.mon(slot);
+        let snapshot = self.mon(slot);
         let mut findings: Vec<Finding> = doctor::cluster_findings(&snapshot, None);
         if snapshot.failover.known
             && let Some(desired) = self.daemon(slot).failover.controller().desired()
@@ -62,7 +62,7 @@ impl World {
             }
         }
         findings.extend(doctor::node_findings(&self.node_check(slot), Some(others)));
-        findings.extend(doctor::readiness_findings(&snapshot, &details));
+        findings.extend(doctor::readiness_findings(&snapshot));
         findings
     }
 
@@ -91,8 +91,7 @@ impl World {
     }
 
     fn node_check(&self, slot: u8) -> NodeCheck {
-        let links: Vec<DetailedLinkReport> =
-            self.link_reports(slot).into_iter().map(DetailedLinkReport::from).collect();
+        let links: Vec<LinkReport> = self.link_reports(slot);
         let observer = &self.statements.observers[usize::from(slot)];
         let events: Vec<EventRecord> = observer.log[observer.first_event..]
             .iter()
@@ -108,7 +107,7 @@ impl World {
         )
     }
 
-    fn snapshot(&mut self, slot: u8) -> (ClusterSnapshot, SnapshotDetails) {
+    fn snapshot(&mut self, slot: u8) -> ClusterSnapshot {
         let node = &self.nodes[usize::from(slot)];
         let version: Option<String> =
             node.daemon.failover.controller().version().map(|version| version.index.to_string());
@@ -118,7 +117,6 @@ impl World {
         let inputs = SnapshotInputs {
             time_ms: self.wall_ns() / MS,
             node: NodeSample {
-                hooks: Default::default(),
                 status: self.daemon_status(slot),
                 quorum: self.quorum_report(slot),
                 peers: (0..self.plan.nodes).map(|peer| self.peer_report(slot, peer)).collect(),
@@ -134,7 +132,7 @@ impl World {
                 operations,
             },
             store: StateReport {
-                standing: standing_name(node.replica().standing()).to_owned(),
+                standing: store_state(node.replica().standing()),
                 version: node.replica().committed().map(|entry| store::name(entry.version)),
                 ..StateReport::default()
             },
@@ -177,7 +175,7 @@ impl World {
             votes: Votes::default(),
             lease: LeaseReport::default(),
             addresses: Vec::new(),
-            ring: RingReport { state: node.ring().state().to_string(), ..RingReport::default() },
+            ring: RingReport { state: RingState::of(node.ring().state()), ..RingReport::default() },
             warnings: Vec::from_iter(
                 self.statements.observers[usize::from(slot)].stalls.warning(self.local_ns(slot)),
             ),
@@ -214,7 +212,7 @@ impl World {
         PeerReport {
             id: peer + 1,
             name: format!("n{peer}"),
-            state: state.to_owned(),
+            state: PeerStanding::of(state),
             incarnation: None,
             daemon_age_ms: None,
             config_version: None,
@@ -241,6 +239,8 @@ impl World {
             heard_ms: None,
         };
         let report = |id: u8| LinkReport {
+            datapath: DatapathReport { hook: DatapathHook::Native, ..DatapathReport::default() },
+            has_interim_timing: false,
             id,
             interface: format!("hb{id}"),
             ifindex: 0,

@@ -157,7 +157,7 @@ impl World {
             && let Some(defect) = overdue.map(|(defect, _)| defect.clone())
         {
             for slot in bits(self.answering()) {
-                if self.mon(slot).0.health == HealthLevel::Ok {
+                if self.mon(slot).health == HealthLevel::Ok {
                     self.note(|| format!("mon on {slot} says OK"));
                     self.statements
                         .false_ones

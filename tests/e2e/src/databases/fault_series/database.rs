@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use ringbeat_control::FailoverPhase;
 use ringbeat_core::policy::{
     Score, Status,
     desired::{Action, Role},
@@ -228,7 +229,7 @@ impl Database {
     /// The status on a node with quorum, and whether the cluster is idle.
     fn status_on(&self, name: &str) -> Option<(Status, bool)> {
         let (report, status) = report(&self.cluster.lab.node(name).ok()?).ok()?;
-        Some((status.filter(|status| status.quorate)?, report.standing == "idle"))
+        Some((status.filter(|status| status.quorate)?, report.standing == FailoverPhase::Idle))
     }
 
     /// The status while all nodes are online and no action is due. All must say so, because a node that has just been thawed

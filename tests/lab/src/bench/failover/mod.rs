@@ -19,7 +19,7 @@ use std::{
 
 use anyhow::{Result, bail, ensure};
 use ringbeat_common::limits::SERVICE_GATE;
-use ringbeat_control::{Client, Stats, Status};
+use ringbeat_control::{Client, FailoverPhase, Stats, Status};
 use serde::Serialize;
 
 pub use self::scenario::{Expected, Scenario};
@@ -452,7 +452,7 @@ impl Bench<'_> {
         let mut all = BTreeSet::new();
         for node in self.lab.nodes() {
             let report = Client::connect(&node.socket()?)?.failover()?;
-            let status = report.status.filter(|_| report.standing == "idle");
+            let status = report.status.filter(|_| report.standing == FailoverPhase::Idle);
             all.insert(status.map(|status| services::runs_on(&status, "address")).transpose()?.flatten());
         }
         Ok(all.pop_first().flatten().filter(|_| all.is_empty()))

@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ringbeat_common::limits::SERVICE_GATE;
-use ringbeat_control::{Client, ClientError, EventRecord};
+use ringbeat_control::{Client, ClientError, EventRecord, FailoverPhase};
 use serde::Serialize;
 
 use super::{HEALING, PATIENCE, Scenario, Tenures, options, scenario::Strike};
@@ -254,10 +254,9 @@ impl Bench<'_> {
         loop {
             let reports = self.lab.nodes().map(|node| Ok(Client::connect(&node.socket()?)?.failover()?));
             let reports = reports.collect::<Result<Vec<_>>>()?;
-            if reports
-                .iter()
-                .all(|report| report.standing == "idle" && report.version.as_deref() == Some(version))
-                && let Some(status) = reports.first().and_then(|report| report.status.as_deref())
+            if reports.iter().all(|report| {
+                report.standing == FailoverPhase::Idle && report.version.as_deref() == Some(version)
+            }) && let Some(status) = reports.first().and_then(|report| report.status.as_deref())
                 && let Some(node) = runs_on(status, NAME)?
             {
                 return Ok(node);

@@ -1,27 +1,22 @@
-//! The states that released reports carry as strings.
-//!
-//! Decide on these enums, but print the report's own string: a newer daemon may send a word that is `Unknown` here.
-//! Resources and members have enums in the released types: [`InstanceState`](ringbeat_control::InstanceState) and
-//! [`MemberState`](ringbeat_control::MemberState).
+//! The states in reports. A word of a later release reads as `Unknown`, so that it costs no more than its field.
 
 use std::fmt;
 
-use ringbeat_control::{FencingReport, PeerReport};
-pub use ringbeat_core::detector::PeerState;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 macro_rules! state_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $word:literal,)+ }) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub enum $name {
             $($(#[$variant_doc])* $variant,)+
             /// A state that this release does not know.
+            #[default]
             Unknown,
         }
 
         impl $name {
-            /// Parses the released word.
+            /// Parses its word.
             pub fn of(word: &str) -> Self {
                 match word {
                     $($word => Self::$variant,)+
@@ -29,7 +24,7 @@ macro_rules! state_enum {
                 }
             }
 
-            /// The released word.
+            /// Its word, in JSON and in text.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)+
@@ -47,6 +42,12 @@ macro_rules! state_enum {
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.serialize_str(self.name())
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                Ok(Self::of(&String::deserialize(deserializer)?))
             }
         }
     };
@@ -151,27 +152,40 @@ state_enum! {
     }
 }
 
-/// Whether a fencing has not ended.
-pub fn is_pending(fencing: &FencingReport) -> bool {
-    FencingOutcome::of(&fencing.outcome) == FencingOutcome::Pending
-}
-
-/// Parses the failure detector's word. A newer release's word gives none, because [`PeerState::Unknown`] means "never heard".
-pub fn peer_state(word: &str) -> Option<PeerState> {
-    use PeerState::{Down, Failed, Gone, Handover, Leaving, Left, Stalled, Unknown, Up};
-    [Unknown, Up, Down, Gone, Stalled, Failed, Leaving, Left, Handover]
-        .into_iter()
-        .find(|state| state.name() == word)
-}
-
-pub(crate) fn is_up(peer: &PeerReport) -> bool {
-    peer_state(&peer.state) == Some(PeerState::Up)
+state_enum! {
+    /// What the failure detector knows of a peer; for the node itself, the state of its daemon.
+    PeerStanding {
+        /// It has never been heard.
+        NeverHeard = "unknown",
+        /// Its heartbeats arrive.
+        Up = "up",
+        /// Its heartbeats have stopped.
+        Down = "down",
+        /// Its kernel answers, and its daemon has exited.
+        Gone = "gone",
+        /// Its kernel answers, and its daemon does not run its loop.
+        Stalled = "stalled",
+        /// It has been stalled for so long that it counts as failed.
+        Failed = "failed",
+        /// It is shutting down.
+        Leaving = "leaving",
+        /// It has shut down.
+        Left = "left",
+        /// Its daemon is in a graceful restart.
+        Handover = "handover",
+        /// This node: [`DaemonState::Running`](crate::DaemonState::Running).
+        Running = "running",
+        /// This node: [`DaemonState::Closed`](crate::DaemonState::Closed).
+        Closed = "closed",
+        /// This node: [`DaemonState::Duplicate`](crate::DaemonState::Duplicate).
+        Duplicate = "duplicate",
+        /// This node: [`DaemonState::Alone`](crate::DaemonState::Alone).
+        Alone = "alone",
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_control::FailoverReport;
-
     use super::*;
 
     #[test]
@@ -182,7 +196,7 @@ mod tests {
                     assert_eq!($name::of(word).to_string(), word);
                     assert_eq!(serde_json::json!($name::of(word)), word);
                 }
-                assert_eq!($name::of("newer"), $name::Unknown);
+                assert_eq!(serde_json::from_str::<$name>("\"newer\"").unwrap(), $name::Unknown);
             };
         }
         check!(FailoverPhase, "idle,working,reporting,apart,empty,unseen,no quorum");
@@ -191,15 +205,10 @@ mod tests {
         check!(RingState, "operational,gather,commit,recovery");
         check!(ChangeStage, "ready,joint");
         check!(TakeoverRule, "lease,fenced,never");
-        assert_eq!(FailoverPhase::of(FailoverReport::UNSEEN), FailoverPhase::Witness);
+        check!(
+            PeerStanding,
+            "unknown,up,down,gone,stalled,failed,leaving,left,handover,running,closed,duplicate,alone"
+        );
         assert!(!FailoverPhase::Unknown.is_settled());
-    }
-
-    #[test]
-    fn a_newer_peer_state_does_not_mean_never_heard() {
-        for word in "unknown,up,down,gone,stalled,failed,leaving,left,handover".split(',') {
-            assert_eq!(peer_state(word).map(PeerState::name), Some(word));
-        }
-        assert_eq!(peer_state("newer"), None);
     }
 }
