@@ -9,12 +9,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringbeat_adapters::members;
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::admin::{AdminAction, Operation, OperationReport};
 use ringbeat_control::{
-    DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport,
-    QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status,
-    TestReport, code, encode,
+    DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, InspectionReport, KeysReport, LinkReport,
+    PeerReport, QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats,
+    Status, TestReport, code, encode,
 };
 use ringbeat_core::failover::inspection::MemberRequest;
 use ringbeat_core::node::messages::ToController;
@@ -269,6 +270,26 @@ fn is_in_group(socket: &UnixStream, gid: u32) -> bool {
         || peer_groups(socket.as_fd()).is_ok_and(|groups| groups.contains(&gid))
 }
 
+/// Read-only clients take turns.
+async fn ask_members(
+    wanted: MemberRequest,
+    stream: &ClientStream,
+    door: &Door,
+) -> Result<InspectionReport, ErrorReply> {
+    let _turn = match &stream.read_only {
+        Some(access) => Some(access.inspection.lock().await),
+        None => None,
+    };
+    match wanted {
+        MemberRequest::Measure(json) => {
+            let request = serde_json::from_str(&json)
+                .map_err(|error| ErrorReply::new(code::BAD_REQUEST, error.to_string()))?;
+            door.meter.serve(request, &door.failover).await
+        }
+        wanted => door.failover.inspect(wanted).await,
+    }
+}
+
 async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionSlot) -> io::Result<()> {
     let mut lines = RequestLines::new();
     let mut chunk = vec![0; 8192];
@@ -285,16 +306,13 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
             };
             let request = match request {
                 Ok(ClientRequest::Members(wanted)) => {
-                    let turn = match &stream.read_only {
-                        Some(access) => Some(access.inspection.lock().await),
-                        None => None,
-                    };
-                    let report = match wanted {
-                        MemberRequest::Measure(text) => door.meter.serve(text, &door.failover).await,
-                        wanted => door.failover.inspect(wanted).await,
-                    };
-                    drop(turn);
+                    let report = ask_members(wanted, stream, door).await;
                     write(stream, &Response::from(report)).await?;
+                    continue;
+                }
+                Ok(ClientRequest::MemberValues(wanted)) => {
+                    let report = ask_members(wanted, stream, door).await;
+                    write(stream, &Response::from(report.map(members::answers))).await?;
                     continue;
                 }
                 Ok(ClientRequest::Operation(action)) => {

@@ -5,10 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
-use ringbeat_admin::measure::MeasureRequest;
 use ringbeat_admin::redact::Redactor;
 use ringbeat_control::admin::AdminAction;
-use ringbeat_control::{DiscoveryStep, ErrorReply, Request, Response, code, encode};
+use ringbeat_control::{DiscoveryStep, ErrorReply, MeasureRequest, Request, Response, code, encode};
 use ringbeat_core::failover::inspection::MemberRequest;
 use ringbeat_core::policy::desired::Notes;
 use ringbeat_core::state::Place;
@@ -52,8 +51,9 @@ pub(crate) fn permit(request: ClientRequest) -> Result<ClientRequest, ErrorReply
             | Request::Failover
             | Request::Discovery { step: DiscoveryStep::Show },
         ) => Ok(request),
-        ClientRequest::Members(MemberRequest::Measure(text))
-            if MeasureRequest::decode(text).is_some_and(|request| request.is_read_only()) =>
+        ClientRequest::Members(MemberRequest::Measure(json))
+        | ClientRequest::MemberValues(MemberRequest::Measure(json))
+            if serde_json::from_str(json).is_ok_and(|request: MeasureRequest| request.is_read_only()) =>
         {
             Ok(request)
         }

@@ -6,8 +6,10 @@ use ringbeat_control::{ErrorReply, Request, parse_request};
 use ringbeat_core::failover::inspection::MemberRequest;
 
 pub(crate) enum ClientRequest {
-    /// For all members.
+    /// For all members, which answer with findings.
     Members(MemberRequest),
+    /// For all members, which answer with a value each.
+    MemberValues(MemberRequest),
     /// About an administrative operation.
     Operation(AdminAction),
     /// Any other.
@@ -21,7 +23,13 @@ impl ClientRequest {
             Ok(request) => Self::Node(request),
             Err(error) => {
                 let action = AdminAction::parse(line).ok_or(error)??;
-                members::request(action.clone()).map_or(Self::Operation(action), Self::Members)
+                match members::request(action.clone()) {
+                    Some(request @ (MemberRequest::Measure(_) | MemberRequest::Takeover(_))) => {
+                        Self::MemberValues(request)
+                    }
+                    Some(request) => Self::Members(request),
+                    None => Self::Operation(action),
+                }
             }
         })
     }

@@ -1,12 +1,14 @@
 //! Requests that all members answer.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringbeat_admin::why::HistoryQuery;
 use ringbeat_agents::{Action, Agent, Order};
-use ringbeat_control::admin::AdminAction;
+use ringbeat_control::admin::{AdminAction, MemberAnswers};
+use ringbeat_control::{InspectionReport, MeasureRequest};
 use ringbeat_core::failover::inspection::{
-    Finding, HistoryScope, MemberQuery, MemberRequest, ResourceReload,
+    Finding, HistoryScope, MemberQuery, MemberRequest, ResourceReload, StartTest, TakeoverQuery,
 };
 use ringbeat_core::node::admin::{ReloadOrder, ReloadResults};
 use ringbeat_core::policy::desired::Fence;
@@ -24,8 +26,27 @@ pub fn request(action: AdminAction) -> Option<MemberRequest> {
         AdminAction::ReloadResources { resources, node, signal } => {
             MemberRequest::Reload(ResourceReload { resources, node, signal })
         }
+        AdminAction::Measure { question } => measure(&question),
+        AdminAction::QueryTakeover { tester, id } => MemberRequest::Takeover(TakeoverQuery { tester, id }),
+        AdminAction::TestStarts { id, resources } => MemberRequest::StartTest(StartTest { id, resources }),
         _ => return None,
     })
+}
+
+/// The request that has the members' meters answer.
+pub fn measure(question: &MeasureRequest) -> MemberRequest {
+    MemberRequest::Measure(serde_json::json!(question).to_string())
+}
+
+/// The answers to a measurement or a takeover query. On the ring each is JSON in a node's findings; 0.5.0 spreads it over several.
+pub fn answers(report: InspectionReport) -> MemberAnswers<serde_json::Value> {
+    let mut texts: BTreeMap<String, String> = BTreeMap::new();
+    for finding in report.findings.into_iter().filter(|finding| !finding.is_error) {
+        texts.entry(finding.node).or_default().push_str(&finding.what);
+    }
+    let answers =
+        texts.into_iter().filter_map(|(node, text)| Some((node, serde_json::from_str(&text).ok()?)));
+    MemberAnswers { answers: answers.collect(), silent: report.silent }
 }
 
 /// The search of the event log for a request.

@@ -1,8 +1,10 @@
 //! The request `admin`: administrative operations, and questions to all members.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use crate::{ErrorReply, REQUEST_BYTES_MAX, code};
+use crate::{ErrorReply, MeasureRequest, REQUEST_BYTES_MAX, code};
 
 /// What `admin` asks for. On the socket it is `{"request": "admin", "action": NAME, ...}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +38,22 @@ pub enum AdminAction {
     /// The survivor of a pair fences its peer with the devices of a cluster configuration that it cannot store before that. Without one,
     /// it uses the stored devices again. Answered by a report that says `done`, or by `wrong_state`.
     TryFenceDevices { configuration: Option<String> },
+    /// The members' meters answer; see [`MemberAnswers`].
+    Measure { question: MeasureRequest },
+    /// Each member says how far a takeover is, in [`MemberAnswers`]. `tester` tests the fence devices, once for each `id`.
+    QueryTakeover { tester: Option<String>, id: u64 },
+    /// Each member checks whether its `resources` could start, once for each `id`; answered by an
+    /// [`InspectionReport`](crate::InspectionReport). An obstacle is an error, and a member that needs more time gives a warning.
+    TestStarts { id: u64, resources: BTreeMap<String, Vec<String>> },
+}
+
+/// What the members have answered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberAnswers<T> {
+    /// By node. One that is not concerned has none.
+    pub answers: BTreeMap<String, T>,
+    /// The members that have not answered in time.
+    pub silent: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -14,6 +14,8 @@
 pub const MOVES: u8 = 9;
 /// The first version in which a resource without options is watched, retried and left in place.
 pub const NEW_DEFAULTS: u8 = 9;
+/// The first version in which measurements, takeover queries and start tests are requests of their own.
+pub const TYPED_REQUESTS: u8 = 9;
 
 /// A span of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,9 +18,8 @@ use std::sync::Arc;
 
 use ringbeat_adapters::node::{FailoverNode, NodeInput};
 use ringbeat_adapters::{legacy, members};
-use ringbeat_admin::readiness::StartTest;
-use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
-use ringbeat_core::failover::inspection::{Finding, MemberQuery, MemberRequest, Question};
+use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, MeasureRequest, code};
+use ringbeat_core::failover::inspection::{Finding, MemberQuery, MemberRequest, Question, StartTest};
 use ringbeat_core::policy::desired::Desired;
 
 use super::Host;
@@ -121,16 +120,17 @@ impl Inspector {
         }
     }
 
-    pub(super) fn measure(&self, question: Question, text: String) {
+    pub(super) fn measure(&self, question: Question, request: MeasureRequest) {
         let door: FailoverDoor = self.door.clone();
-        self.meter.ask(text, move |findings| door.tell(FailoverMessage::Checked { question, findings }));
+        self.meter.ask(request, move |findings| door.tell(FailoverMessage::Checked { question, findings }));
+    }
+
+    pub(super) fn test_starts(&mut self, question: Question, test: StartTest, node: &mut FailoverNode) {
+        let findings: Vec<Finding> = self.start_tests.answer(test, &self.host, node.controller());
+        node.handle(NodeInput::Answer { question, findings }, boot_ns());
     }
 
     pub(super) fn validate(&mut self, question: Question, text: &str, node: &mut FailoverNode) {
-        if let Some(test) = StartTest::decode(text) {
-            let findings: Vec<Finding> = self.start_tests.answer(test, &self.host, node.controller());
-            return node.handle(NodeInput::Answer { question, findings }, boot_ns());
-        }
         let wanted: Desired = match read(text) {
             Ok(wanted) => wanted,
             Err(finding) => {

@@ -360,7 +360,10 @@ impl Worker {
                 NodeOutput::Validate { question, text } => {
                     self.inspector.validate(question, &text, &mut self.node)
                 }
-                NodeOutput::Measure { question, text } => self.inspector.measure(question, text),
+                NodeOutput::Measure { question, request } => self.inspector.measure(question, request),
+                NodeOutput::StartTest { question, test } => {
+                    self.inspector.test_starts(question, test, &mut self.node)
+                }
                 NodeOutput::Answers { number, findings } => {
                     self.inspector.answer_inspection(number, findings, self.node.controller())
                 }

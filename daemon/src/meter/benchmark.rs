@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringbeat_admin::measure::{ClientGap, FailureStamps, ProbeOrder};
+use ringbeat_admin::measure::{ClientGap, FailureStamps};
 use ringbeat_config::Config;
-use ringbeat_control::{Client, Event, EventRecord, ScriptEvent};
+use ringbeat_control::{Client, Event, EventRecord, ProbeOrder, ScriptEvent};
 use ringbeat_probe::{Gap, ProbeMethod, ProbeTarget, Prober, source_for};
 
 use crate::address::announcement;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringbeat_admin::measure::{
-    EdgeHistory, EdgeRecorder, EdgeSecond, Hearing, HistorySpan, LinkHearing, NodeHearing, NodeHistory,
-    PeerHearing,
+    EdgeHistory, EdgeRecorder, EdgeSecond, Hearing, LinkHearing, NodeHearing, NodeHistory, PeerHearing,
 };
 use ringbeat_common::histogram::Histogram;
 use ringbeat_config::{Config, Link, Node};
+use ringbeat_control::HistorySpan;
 
 use crate::plane::cell_reader::{CellReader, CellSample};
 

@@ -13,10 +13,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use ringbeat_admin::measure::MeasureRequest;
+use ringbeat_adapters::members::measure;
 use ringbeat_config::Config;
-use ringbeat_control::{FindingReport, InspectionReport};
-use ringbeat_core::failover::inspection::{Finding, MemberRequest};
+use ringbeat_control::{FindingReport, InspectionReport, MeasureRequest};
+use ringbeat_core::failover::inspection::Finding;
 use serde::Serialize;
 use tokio::sync::{Mutex, oneshot};
 
@@ -34,7 +34,7 @@ const STACK_BYTES: usize = 192 << 10;
 /// All screens on a node share one answer of the members for so long.
 const MATRIX_AGE: Duration = Duration::from_millis(1500);
 
-type Job = (String, Box<dyn FnOnce(Vec<Finding>) + Send>);
+type Job = (MeasureRequest, Box<dyn FnOnce(Vec<Finding>) + Send>);
 
 /// The way to the meter.
 #[derive(Clone)]
@@ -63,34 +63,34 @@ impl Meter {
     }
 
     /// Never waits. With a full queue there is no answer.
-    pub fn ask(&self, text: String, reply: impl FnOnce(Vec<Finding>) + Send + 'static) {
-        _ = self.jobs.try_send((text, Box::new(reply)));
+    pub fn ask(&self, request: MeasureRequest, reply: impl FnOnce(Vec<Finding>) + Send + 'static) {
+        _ = self.jobs.try_send((request, Box::new(reply)));
     }
 
     /// Answers a client of the control socket.
     pub(crate) async fn serve(
         &self,
-        text: String,
+        request: MeasureRequest,
         members: &FailoverDoor,
     ) -> Result<InspectionReport, ringbeat_control::ErrorReply> {
-        match MeasureRequest::decode(&text) {
-            Some(request) if request.is_local() => Ok(self.ask_locally(text).await),
-            Some(MeasureRequest::Links { .. }) => {
+        match request {
+            _ if request.is_local() => Ok(self.ask_locally(request).await),
+            MeasureRequest::Links { .. } => {
                 let mut cached = self.matrix.lock().await;
                 if let Some((_, report)) = cached.as_ref().filter(|(since, _)| since.elapsed() < MATRIX_AGE) {
                     return Ok(report.clone());
                 }
-                let report: InspectionReport = members.inspect(MemberRequest::Measure(text)).await?;
+                let report: InspectionReport = members.inspect(measure(&request)).await?;
                 *cached = Some((Instant::now(), report.clone()));
                 Ok(report)
             }
-            _ => members.inspect(MemberRequest::Measure(text)).await,
+            _ => members.inspect(measure(&request)).await,
         }
     }
 
-    async fn ask_locally(&self, text: String) -> InspectionReport {
+    async fn ask_locally(&self, request: MeasureRequest) -> InspectionReport {
         let (reply, answer) = oneshot::channel();
-        self.ask(text, move |findings| drop(reply.send(findings)));
+        self.ask(request, move |findings| drop(reply.send(findings)));
         let node: String = self.running.load().own().name().to_owned();
         let report = |Finding { is_error, of, what, hint }| FindingReport {
             node: node.clone(),
@@ -126,9 +126,8 @@ impl MeterThread {
                 sample_ns = next_second();
             }
             match queue.recv_timeout(Duration::from_nanos(sample_ns.saturating_sub(boot_ns()))) {
-                Ok((text, reply)) => {
-                    let answer: Option<String> =
-                        MeasureRequest::decode(&text).and_then(|request| self.answer(request));
+                Ok((request, reply)) => {
+                    let answer: Option<String> = self.answer(request);
                     reply(answer.map(|what| Finding { what, ..Finding::default() }).into_iter().collect());
                 }
                 Err(RecvTimeoutError::Timeout) => {}

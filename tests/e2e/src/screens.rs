@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_admin::measure::{Hearing, MeasureRequest, NodeHearing};
-use ringbeat_control::{DatapathHook, StoreState};
+use ringbeat_admin::measure::{Hearing, NodeHearing};
+use ringbeat_control::{DatapathHook, MeasureRequest, StoreState};
 use ringbeat_lab::{Cut, Direction, Lab, LabSpec, Node, bench::failover::services::apply, web::ADDRESS};
 
 use crate::{

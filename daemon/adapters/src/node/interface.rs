@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_agents::{Order, Report};
-use ringbeat_control::Event;
-use ringbeat_core::failover::inspection::{Finding, MemberQuery, Question};
+use ringbeat_control::{Event, MeasureRequest};
+use ringbeat_core::failover::inspection::{Finding, MemberQuery, Question, StartTest};
 use ringbeat_core::failover::{Act, Ended, Key, StoredReport, Told, Version};
 use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::admin::migration::{EngineState, LocalStep};
@@ -132,7 +132,12 @@ pub enum NodeOutput {
     /// A member asks for measurements.
     Measure {
         question: Question,
-        text: String,
+        request: MeasureRequest,
+    },
+    /// A drill asks whether resources could start here.
+    StartTest {
+        question: Question,
+        test: StartTest,
     },
     /// The members' answers to this node's question, by slot. None for a member that has not answered.
     Answers {

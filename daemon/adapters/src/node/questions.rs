@@ -1,11 +1,11 @@
 //! Questions that all members answer: validations, reloads and queries.
 
-use ringbeat_admin::former_engine::TakeoverQuery;
 use ringbeat_agents::Action;
 use ringbeat_core::failover::inspection::{Finding, Input, MemberQuery, MemberRequest, Output, Question};
 use ringbeat_core::node::admin::ReloadResults;
 use ringbeat_core::node::controller::ControllerInput;
 use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::protocol;
 
 use super::{FailoverNode, JobOwner, NodeOutput};
 use crate::{legacy, members};
@@ -13,7 +13,8 @@ use crate::{legacy, members};
 impl FailoverNode {
     /// Asks all members. Returns the number in [`NodeOutput::Answers`]; none if too many questions are open, or this one is too long.
     pub fn ask(&mut self, request: MemberRequest, now_ns: u64) -> Option<u64> {
-        self.inspection.ask(&request, now_ns)
+        let is_typed: bool = self.controller.machine().member().protocol() >= protocol::TYPED_REQUESTS;
+        self.inspection.ask(&if is_typed { request } else { legacy::encode(request) }, now_ns)
     }
 
     pub(super) fn follow_inspection(&mut self, output: Output) {
@@ -23,9 +24,11 @@ impl FailoverNode {
                 self.outputs.push_back(NodeOutput::Answers { number, findings })
             }
             Output::Look { question, subject } => match legacy::decode(subject) {
-                MemberRequest::Measure(text) => {
-                    self.outputs.push_back(NodeOutput::Measure { question, text })
-                }
+                MemberRequest::Measure(json) => match serde_json::from_str(&json) {
+                    Ok(request) => self.outputs.push_back(NodeOutput::Measure { question, request }),
+                    // A later release has asked.
+                    Err(_) => self.answer(question, Vec::new()),
+                },
                 // A witness carries out nothing.
                 request
                     if self.controller.is_witness()
@@ -35,10 +38,13 @@ impl FailoverNode {
                 }
                 MemberRequest::Query(query) => self.outputs.push_back(NodeOutput::Query { question, query }),
                 MemberRequest::Reload(request) => self.feed(ControllerInput::Reload { question, request }),
-                MemberRequest::Validate(text) => match TakeoverQuery::decode(&text) {
-                    Some(query) => self.answer_takeover(question, &query),
-                    None => self.outputs.push_back(NodeOutput::Validate { question, text }),
-                },
+                MemberRequest::Takeover(query) => self.answer_takeover(question, &query),
+                MemberRequest::StartTest(test) => {
+                    self.outputs.push_back(NodeOutput::StartTest { question, test })
+                }
+                MemberRequest::Validate(text) => {
+                    self.outputs.push_back(NodeOutput::Validate { question, text })
+                }
             },
         }
     }

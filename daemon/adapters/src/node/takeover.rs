@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringbeat_admin::former_engine::{TakeoverAnswer, TakeoverQuery};
-use ringbeat_core::failover::inspection::{Finding, Question};
+use ringbeat_admin::former_engine::TakeoverAnswer;
+use ringbeat_core::failover::inspection::{Finding, Question, TakeoverQuery};
 use ringbeat_core::failover::{Ended, Input, Key};
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::migration::{EngineKind, EngineState, LocalStep, TakeoverWatch, WatchAction};
@@ -167,8 +167,10 @@ impl FailoverNode {
 
     pub(super) fn answer_takeover(&mut self, question: Question, query: &TakeoverQuery) {
         let answer: TakeoverAnswer = self.takeover_answer(query);
-        let findings = answer.encode().into_iter().map(|what| Finding { what, ..Finding::default() });
-        self.answer(question, findings.collect());
+        self.answer(
+            question,
+            vec![Finding { what: serde_json::json!(answer).to_string(), ..Finding::default() }],
+        );
     }
 
     /// This node's answer to the command. It begins the test that the query asks for.

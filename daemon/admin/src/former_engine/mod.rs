@@ -14,7 +14,7 @@ use ringbeat_core::node::admin::migration::{EngineKind, LocalStep, TakeoverStage
 use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_core::policy::desired::Desired;
 
-pub use self::query::{TakeoverAnswer, TakeoverQuery};
+pub use self::query::TakeoverAnswer;
 use crate::shell::quoted;
 
 /// Lists the units that are enabled and active. From then on, Ringbeat starts at boot where the former engine did.

@@ -1,37 +1,8 @@
-//! What `cluster takeover` asks the members.
-//!
-//! The query travels as a configuration to validate, which consists of one comment. So it needs the right to run programs, and a
-//! daemon of an earlier release gives no answer.
+//! What the members tell `cluster takeover`.
 
 use ringbeat_core::node::admin::migration::TakeoverStage;
 use ringbeat_core::policy::desired::MigrationPhase;
 use serde::{Deserialize, Serialize};
-
-const PREFIX: &str = "# ringbeat takeover query ";
-/// The characters of an answer that fit into one finding.
-const PART_CHARS: usize = 100;
-
-/// Asks how far each member is.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct TakeoverQuery {
-    /// The node that is to test the fence devices.
-    pub tester: Option<String>,
-    /// A repeated query with the same id gets the result of the first one's test.
-    pub id: u64,
-}
-
-impl TakeoverQuery {
-    /// The text for `inspect`.
-    pub fn encode(&self) -> String {
-        format!("{PREFIX}{}\n", serde_json::json!(self))
-    }
-
-    /// None for any other text.
-    pub fn decode(text: &str) -> Option<Self> {
-        serde_json::from_str(text.strip_prefix(PREFIX)?).ok()
-    }
-}
 
 /// One member's answer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -59,16 +30,5 @@ impl TakeoverAnswer {
     /// Whether host steps remain.
     pub fn is_unfinished(&self) -> bool {
         self.stage.is_some_and(|stage| stage != TakeoverStage::Ended)
-    }
-
-    /// The texts of its findings.
-    pub fn encode(&self) -> Vec<String> {
-        let characters: Vec<char> = serde_json::json!(self).to_string().chars().collect();
-        characters.chunks(PART_CHARS).map(String::from_iter).collect()
-    }
-
-    /// Takes those texts, joined.
-    pub fn decode(text: &str) -> Option<Self> {
-        serde_json::from_str(text).ok()
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 
+use ringbeat_control::HistorySpan;
 use serde::{Deserialize, Serialize};
 
 use super::{Hearing, PeerHearing};
@@ -12,43 +13,6 @@ use super::{Hearing, PeerHearing};
 pub const PLOT_LEVELS: u8 = 8;
 /// [`EdgeRecorder::hearing`] covers so many seconds.
 const RECENT_S: usize = 10;
-
-/// How far back a history goes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum HistorySpan {
-    /// Two minutes.
-    #[default]
-    Minutes,
-    /// Two hours.
-    Hours,
-    /// 24 hours.
-    Day,
-}
-
-impl HistorySpan {
-    /// The shortest first.
-    pub const ALL: [Self; 3] = [Self::Minutes, Self::Hours, Self::Day];
-
-    /// The seconds of a bucket, and the number of buckets.
-    const fn ring(self) -> (u32, usize) {
-        match self {
-            Self::Minutes => (1, 120),
-            Self::Hours => (60, 120),
-            Self::Day => (600, 144),
-        }
-    }
-
-    /// Its length.
-    pub const fn seconds(self) -> u32 {
-        self.ring().0 * self.ring().1 as u32
-    }
-
-    /// The shortest one that covers so many seconds, or else the longest.
-    pub fn covering(seconds: u32) -> Self {
-        Self::ALL.into_iter().find(|span| span.seconds() >= seconds).unwrap_or(Self::Day)
-    }
-}
 
 /// One second of heartbeats.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,100 +1,10 @@
-//! The measurements that `top` and `bench` ask the daemons for.
-//!
-//! A request travels as a configuration to validate, and each node answers with one finding that holds JSON. An older release
-//! finds an error instead. This is no released interface.
+//! The answers to a [`MeasureRequest`](ringbeat_control::MeasureRequest), for `top` and `bench`.
 
 mod history;
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-
-use ringbeat_control::{Client, ClientError, InspectionReport};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use self::history::{EdgeHistory, EdgeRecorder, EdgeSecond, HistorySpan, NodeHistory, PLOT_LEVELS};
-
-/// The text of a request begins with this.
-pub const MEASURE_PREFIX: &str = "measure {";
-
-/// A question for the meters of the nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "ask", rename_all = "snake_case")]
-pub enum MeasureRequest {
-    /// Each node answers with a [`NodeHearing`].
-    Links {
-        /// Only the daemon that is asked answers, without the ring.
-        is_local: bool,
-    },
-    /// One node answers with a [`NodeHistory`].
-    History {
-        /// None for the daemon that is asked, without the ring.
-        node: Option<String>,
-        /// None for the shortest span that shows all that is recorded.
-        span: Option<HistorySpan>,
-        /// The width of the plots.
-        columns: u16,
-    },
-    /// Each node answers with its [`HostFacts`].
-    Host,
-    /// A silence is about to begin. The prober answers with a `Result<(), String>`: whether the address answers its probes.
-    Arm {
-        /// The floating IP whose announcement is to be stamped.
-        address: Option<IpAddr>,
-        /// Any other probe ends.
-        probe: Option<ProbeOrder>,
-    },
-    /// Each node answers with its [`FailureStamps`] since [`Self::Arm`].
-    Stamps {
-        /// The node that was silent.
-        silenced: String,
-    },
-}
-
-/// Has a node probe the address of a benchmark.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProbeOrder {
-    /// The prober.
-    pub node: String,
-    /// By ARP, and not by ping.
-    pub is_arp: bool,
-    /// The time between two probes.
-    pub interval_us: u64,
-}
-
-impl MeasureRequest {
-    /// The text for `inspect`.
-    pub fn encode(&self) -> String {
-        format!("measure {}", serde_json::json!(self))
-    }
-
-    /// None for any other text, and for a request of a later release.
-    pub fn decode(text: &str) -> Option<Self> {
-        serde_json::from_str(text.strip_prefix("measure ")?).ok()
-    }
-
-    /// Whether it changes nothing and sends no packet to a service.
-    pub const fn is_read_only(&self) -> bool {
-        matches!(self, Self::Links { .. } | Self::History { .. } | Self::Host)
-    }
-
-    /// Whether only the daemon that is asked answers.
-    pub const fn is_local(&self) -> bool {
-        matches!(self, Self::Links { is_local: true } | Self::History { node: None, .. })
-    }
-
-    /// The answers by node. A node that is absent, too old or not concerned has none.
-    ///
-    /// # Errors
-    /// The daemon does not answer.
-    pub fn ask<T: DeserializeOwned>(&self, client: &mut Client) -> Result<BTreeMap<String, T>, ClientError> {
-        let report: InspectionReport = client.inspect(&self.encode())?;
-        let answers = report.findings.into_iter().filter(|finding| !finding.is_error);
-        Ok(answers
-            .filter_map(|finding| Some((finding.node, serde_json::from_str(&finding.what).ok()?)))
-            .collect())
-    }
-}
+pub use self::history::{EdgeHistory, EdgeRecorder, EdgeSecond, NodeHistory, PLOT_LEVELS};
 
 /// How one node has heard its peers in the last seconds, for each link that it is on.
 pub type NodeHearing = Vec<LinkHearing>;
@@ -213,18 +123,4 @@ pub struct ClientGap {
     /// The prober's longest stall in it.
     #[serde(default)]
     pub stall_ns: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_is_recognised_and_is_no_configuration() {
-        for request in [MeasureRequest::Host, MeasureRequest::Arm { address: None, probe: None }] {
-            let text = request.encode();
-            assert!(text.starts_with(MEASURE_PREFIX) && crate::validate::parse(&text).is_err(), "{text}");
-            assert_eq!(MeasureRequest::decode(&text), Some(request));
-        }
-    }
 }

@@ -10,7 +10,6 @@ mod forecast;
 mod hosts;
 mod rehearsal;
 mod shadow;
-mod start_test;
 #[cfg(test)]
 mod tests;
 
@@ -28,7 +27,6 @@ pub use self::fencing::{FenceMethod, fence_method};
 pub use self::forecast::Forecaster;
 pub use self::hosts::{HostFaults, NetworkFaults, ResourceFault, ResourceFaultKind};
 pub use self::shadow::{ShadowCluster, awaits_checks};
-pub use self::start_test::StartTest;
 
 /// What a takeover would meet, and the planner does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

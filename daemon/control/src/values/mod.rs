@@ -6,6 +6,7 @@ mod events;
 mod failover;
 mod keys;
 mod link;
+mod measure;
 mod peers;
 mod quorum;
 mod readiness;
@@ -27,6 +28,7 @@ pub use failover::{
 };
 pub use keys::{KeyStep, KeysReport, NodeKeys};
 pub use link::{EdgeReport, EdgeState, LinkReport, LinkState, Mode, Quantiles};
+pub use measure::{HistorySpan, MeasureRequest, ProbeOrder};
 pub use peers::{PeerLink, PeerReport};
 pub use quorum::{QuorumChange, QuorumNode, QuorumReport};
 pub use readiness::{DrillRecord, LossEffect, LossForecast, LossOutcome, ServiceRestarts};

@@ -6,8 +6,9 @@
 //! out.
 //!
 //! ```text
-//! byte 0   33        byte 1   version, 1        byte 2   kind: 0 validate, 1 answer, 2 health, 3 node check, 4 history, 5 reload
-//! request  number (8), then the fields of its `MemberRequest`; kinds from 3 on need version 8 of the ring
+//! byte 0   33        byte 1   version, 1        byte 2   kind: 0 validate, 1 answer, 2 health, 3 node check, 4 history, 5 reload,
+//!                                                            6 measure, 7 takeover, 8 start test
+//! request  number (8), then the fields of its `MemberRequest`; kinds from 6 on need version 9 of the ring
 //! answer   slot of who has asked, number (8), then a list of findings
 //! health   unasked: what the sender reports of its failures and fence devices, opaque to this machine
 //! ```
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub use self::request::{HistoryScope, MemberQuery, MemberRequest, ResourceReload};
+pub use self::request::{HistoryScope, MemberQuery, MemberRequest, ResourceReload, StartTest, TakeoverQuery};
 use super::message::{Wire, wire_struct};
 use crate::limits::RING_MESSAGE_MAX;
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use ringbeat_admin::measure::{FailureStamps, MeasureRequest, ProbeOrder};
+use ringbeat_admin::measure::FailureStamps;
+use ringbeat_control::{MeasureRequest, ProbeOrder};
 use serde::Serialize;
 
 use crate::cluster::Cluster;

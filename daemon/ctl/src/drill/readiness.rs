@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use ringbeat_admin::readiness::{Forecaster, MembershipFacts, StandbyFacts, StartTest};
+use ringbeat_admin::readiness::{Forecaster, MembershipFacts, StandbyFacts};
 use ringbeat_control::InspectionReport;
+use ringbeat_control::admin::AdminAction;
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, StoredOperation};
 use ringbeat_core::policy::scene::{holders, settle};
@@ -36,17 +37,18 @@ pub(super) fn skip_unready(
     timeout: Duration,
     is_interrupted: &AtomicBool,
 ) -> Result<(), Failure> {
-    let mut test =
-        StartTest { id: UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64, ..StartTest::default() };
+    let mut resources: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, node) in steps.iter().flat_map(starts) {
-        test.resources.entry(node.clone()).or_default().insert(name.clone());
+        resources.entry(node.clone()).or_default().push(name.clone());
     }
-    if test.resources.is_empty() {
+    if resources.is_empty() {
         return Ok(());
     }
+    let test =
+        AdminAction::TestStarts { id: UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64, resources };
     let began: Instant = Instant::now();
     let report: InspectionReport = loop {
-        let report: InspectionReport = cluster.client()?.inspect(&test.encode())?;
+        let report: InspectionReport = cluster.client()?.admin(&test)?;
         let is_complete: bool = report.findings.iter().all(|finding| finding.is_error);
         if is_complete || began.elapsed() >= timeout || is_interrupted.load(Ordering::Relaxed) {
             break report;

@@ -8,8 +8,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
-use ringbeat_admin::measure::{MeasureRequest, NodeHearing, NodeHistory};
-use ringbeat_control::{Client, ClientError};
+use ringbeat_admin::measure::{NodeHearing, NodeHistory};
+use ringbeat_control::{Client, ClientError, MeasureRequest};
 
 use super::model::{ClusterNews, EVENTS_KEPT, Job, News};
 use crate::cluster::Cluster;

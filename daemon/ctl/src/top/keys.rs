@@ -1,7 +1,7 @@
 //! What the keys of `ringbeat top` do.
 
 use ratatui::crossterm::event::KeyCode;
-use ringbeat_admin::measure::HistorySpan;
+use ringbeat_control::HistorySpan;
 
 use super::model::{Dialog, Job, Pane, PaneState, Subject, TopModel};
 use crate::terminal::{Pager, scrolled_lines};

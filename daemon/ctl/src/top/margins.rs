@@ -1,6 +1,7 @@
 //! The pane of the links: one node's margins to the timeout, now and over time.
 
-use ringbeat_admin::measure::{EdgeHistory, Hearing, HistorySpan, MeasureRequest, NodeHistory, PLOT_LEVELS};
+use ringbeat_admin::measure::{EdgeHistory, Hearing, NodeHistory, PLOT_LEVELS};
+use ringbeat_control::{HistorySpan, MeasureRequest};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::draw::{fitted, short_time};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-use ringbeat_admin::measure::{HistorySpan, MeasureRequest, NodeHearing, NodeHistory};
-use ringbeat_control::{ClusterSnapshot, EventRecord};
+use ringbeat_admin::measure::{NodeHearing, NodeHistory};
+use ringbeat_control::{ClusterSnapshot, EventRecord, HistorySpan, MeasureRequest};
 
 use crate::terminal::{Pager, Row};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use ringbeat_admin::measure::{
-    EdgeRecorder, EdgeSecond, Hearing, HistorySpan, LinkHearing, NodeHearing, NodeHistory, PeerHearing,
+    EdgeRecorder, EdgeSecond, Hearing, LinkHearing, NodeHearing, NodeHistory, PeerHearing,
 };
 use ringbeat_control::{
-    ClusterSnapshot, EdgeState, FailoverSnapshot, HealthLevel, InstanceSnapshot, InstanceState, LinkState,
-    MemberState, NodeSnapshot, QuorumReport, ResourceSnapshot, ServiceRestarts,
+    ClusterSnapshot, EdgeState, FailoverSnapshot, HealthLevel, HistorySpan, InstanceSnapshot, InstanceState,
+    LinkState, MemberState, NodeSnapshot, QuorumReport, ResourceSnapshot, ServiceRestarts,
 };
 
 use crate::render::samples;

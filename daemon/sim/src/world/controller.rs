@@ -226,6 +226,7 @@ impl World {
             NodeOutput::StatusChanged | NodeOutput::Ports(_) => {}
             NodeOutput::Query { question, .. }
             | NodeOutput::Validate { question, .. }
+            | NodeOutput::StartTest { question, .. }
             | NodeOutput::Measure { question, .. } => {
                 self.tell_failover(slot, NodeInput::Answer { question, findings: Vec::new() })
             }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ringbeat_admin::former_engine::TakeoverQuery;
 use ringbeat_control::FailoverPhase;
+use ringbeat_core::failover::inspection::TakeoverQuery;
 use ringbeat_core::node::admin::migration::{
     EngineKind, EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStage, TakeoverStep,
 };

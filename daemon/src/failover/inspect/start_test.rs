@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use ringbeat_adapters::looks::error;
-use ringbeat_admin::readiness::StartTest;
-use ringbeat_core::failover::inspection::Finding;
+use ringbeat_core::failover::inspection::{Finding, StartTest};
 use ringbeat_core::node::controller::Controller;
 use ringbeat_core::policy::desired::{Desired, ProviderClaim};
 use tokio::task::LocalSet;
@@ -35,7 +34,7 @@ impl StartTests {
         controller: &Controller,
     ) -> Vec<Finding> {
         let own: String = controller.nodes().own_name();
-        let Some(names) = test.resources.remove(&own) else { return Vec::new() };
+        let Some(names) = test.resources.remove(&own).map(BTreeSet::from_iter) else { return Vec::new() };
         if let Some((_, result)) = self.0.iter().find(|(id, _)| *id == test.id) {
             if let Some(found) = result.get() {
                 return found.iter().map(|(name, why)| error(name, why.clone(), "")).collect();

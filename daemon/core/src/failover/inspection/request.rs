@@ -1,6 +1,9 @@
 //! What all members can be asked.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::failover::message::{Wire, wire_struct};
 
@@ -13,8 +16,12 @@ pub enum MemberRequest {
     Query(MemberQuery),
     /// Has resources read their own files again.
     Reload(ResourceReload),
-    /// Has the node report measurements, or probe an address. It travels as a validation, which older releases refuse at once.
+    /// Has the node report measurements, or probe an address. The question is JSON, and opaque here.
     Measure(String),
+    /// How far is a takeover?
+    Takeover(TakeoverQuery),
+    /// Could these resources start?
+    StartTest(StartTest),
 }
 
 /// What read-only clients may ask.
@@ -52,15 +59,40 @@ pub struct ResourceReload {
 }
 wire_struct!(ResourceReload { resources, node, signal });
 
+/// Asks how far each member is with a takeover.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TakeoverQuery {
+    /// The node that is to test the fence devices.
+    pub tester: Option<String>,
+    /// A repeated query with the same id gets the result of the first one's test.
+    pub id: u64,
+}
+wire_struct!(TakeoverQuery { tester, id });
+
+/// Has nodes repeat their readiness checks at once. Each obstacle is an error finding; a node that needs more time answers with a
+/// warning.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartTest {
+    /// A repeated request with the same id gets the result of the first.
+    pub id: u64,
+    /// By node.
+    pub resources: BTreeMap<String, Vec<String>>,
+}
+wire_struct!(StartTest { id, resources });
+
 impl MemberRequest {
     /// The kind of its message, and what follows the number.
     pub(super) fn encode(&self) -> (u8, BytesMut) {
         let mut bytes = BytesMut::new();
         let (kind, ()) = match self {
-            Self::Validate(text) | Self::Measure(text) => (0, text.put(&mut bytes)),
+            Self::Validate(text) => (0, text.put(&mut bytes)),
             Self::Query(MemberQuery::NodeCheck) => (3, ()),
             Self::Query(MemberQuery::History(scope)) => (4, scope.put(&mut bytes)),
             Self::Reload(reload) => (5, reload.put(&mut bytes)),
+            Self::Measure(question) => (6, question.put(&mut bytes)),
+            Self::Takeover(query) => (7, query.put(&mut bytes)),
+            Self::StartTest(test) => (8, test.put(&mut bytes)),
         };
         (kind, bytes)
     }
@@ -71,6 +103,9 @@ impl MemberRequest {
             3 => Self::Query(MemberQuery::NodeCheck),
             4 => Self::Query(MemberQuery::History(Wire::take(bytes)?)),
             5 => Self::Reload(Wire::take(bytes)?),
+            6 => Self::Measure(Wire::take(bytes)?),
+            7 => Self::Takeover(Wire::take(bytes)?),
+            8 => Self::StartTest(Wire::take(bytes)?),
             _ => return None,
         };
         bytes.is_empty().then_some(request)

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_admin::measure::{HostFacts, MeasureRequest};
+use ringbeat_admin::measure::HostFacts;
 use ringbeat_admin::outlook::short_list;
 use ringbeat_common::margin::MarginRule;
+use ringbeat_control::MeasureRequest;
 use serde::Serialize;
 
 use super::super::latency::Latency;

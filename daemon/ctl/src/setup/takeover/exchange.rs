@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringbeat_admin::error::EditError;
-use ringbeat_admin::former_engine::{TakeoverQuery, disable, enable};
+use ringbeat_admin::former_engine::{disable, enable};
 use ringbeat_admin::overview::current_failures;
 use ringbeat_admin::span::Span;
+use ringbeat_core::failover::inspection::TakeoverQuery;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::migration::{
     EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStep,

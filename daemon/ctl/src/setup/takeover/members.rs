@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use ringbeat_admin::former_engine::{TakeoverAnswer, TakeoverQuery};
-use ringbeat_control::{FencingOutcome, InspectionReport, StoreState};
+use ringbeat_admin::former_engine::TakeoverAnswer;
+use ringbeat_control::admin::{self, AdminAction};
+use ringbeat_control::{FencingOutcome, StoreState};
+use ringbeat_core::failover::inspection::TakeoverQuery;
 use ringbeat_core::node::admin::migration::ResourceOwner;
 use ringbeat_core::policy::desired::Desired;
 
@@ -18,18 +20,14 @@ const COMMAND_WAIT: Duration = Duration::from_secs(2);
 /// Without a store, the daemons have done what they can by then.
 const STORE_WAIT: Duration = Duration::from_secs(15);
 
-/// By node. A witness and a daemon of an earlier release have none.
+/// By node. A witness has none.
 pub(super) type MemberAnswers = BTreeMap<String, TakeoverAnswer>;
 
 /// None if a member has not answered in time.
 pub(super) fn ask(cluster: &Cluster<'_>, query: &TakeoverQuery) -> Result<Option<MemberAnswers>, Failure> {
-    let report: InspectionReport = cluster.client()?.inspect(&query.encode())?;
-    let mut texts: BTreeMap<String, String> = BTreeMap::new();
-    for finding in report.findings {
-        texts.entry(finding.node).or_default().push_str(&finding.what);
-    }
-    let answers = texts.into_iter().filter_map(|(node, text)| Some((node, TakeoverAnswer::decode(&text)?)));
-    Ok(report.silent.is_empty().then(|| answers.collect()))
+    let action = AdminAction::QueryTakeover { tester: query.tester.clone(), id: query.id };
+    let admin::MemberAnswers { answers, silent } = cluster.client()?.admin(&action)?;
+    Ok(silent.is_empty().then_some(answers))
 }
 
 /// The answers of all members that run resources, unless another command is taking steps.
