@@ -5,12 +5,12 @@
 use std::hint::black_box;
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
+use ringbeat_cluster::detector::{Config, Damping, Detector, Input, LinkTimes};
+use ringbeat_cluster::handshake::{self, Handshake};
 use ringbeat_common::event::Event;
 use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
 use ringbeat_common::watch::state::{HEARD, WATCHED};
-use ringbeat_core::detector::{Config, Damping, Detector, Input, LinkTimes};
-use ringbeat_core::handshake::{self, Handshake};
 
 const LIFE: u64 = 1 << 32;
 const MS: u64 = 1_000_000;

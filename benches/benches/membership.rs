@@ -6,12 +6,12 @@
 use std::hint::black_box;
 
 use criterion::{Criterion, criterion_group, criterion_main};
+use ringbeat_cluster::limits::CONFIRM_WAIT_NS;
+use ringbeat_cluster::membership::electorate::{Electorate, Standing};
+use ringbeat_cluster::membership::message::{Message, Shown};
+use ringbeat_cluster::membership::row::Row;
+use ringbeat_cluster::membership::{Config, Input, Membership, NodeConfig, ResourceConfig, Timing};
 use ringbeat_common::limits::NODES_MAX;
-use ringbeat_core::limits::CONFIRM_WAIT_NS;
-use ringbeat_core::membership::electorate::{Electorate, Standing};
-use ringbeat_core::membership::message::{Message, Shown};
-use ringbeat_core::membership::row::Row;
-use ringbeat_core::membership::{Config, Input, Membership, NodeConfig, ResourceConfig, Timing};
 
 const LIFE: u64 = 1 << 32;
 const MS: u64 = 1_000_000;
@@ -60,7 +60,7 @@ fn machine(nodes: &[NodeConfig], electorate: u64, heard: Heard) -> Membership {
         config_version: 1,
         lease_us: 5000,
         nodes: nodes.to_vec(),
-        rule: ringbeat_core::quorum::Rule::default(),
+        rule: ringbeat_cluster::quorum::Rule::default(),
         tracked: 0,
         resources: vec![ResourceConfig { failback: false }],
         interval_ns: MS,

@@ -4,8 +4,8 @@
 //! differ under one version number would each be right by their own and hold the same address twice. So a view's id
 //! carries a digest of all that its meaning rests on, and not just the number that somebody forgot to raise.
 
+use ringbeat_cluster::quorum::Rule;
 use ringbeat_config::Config;
-use ringbeat_core::quorum::Rule;
 use sha2::{Digest as _, Sha256};
 
 /// The digest in the upper half, the configuration's version in the lower.

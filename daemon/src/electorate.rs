@@ -1,7 +1,7 @@
 //! The electorates that this node has run, in the state folder: nodes with their votes, and what became of each; and the
 //! configuration that is in force, for a node that starts with another one goes on by it until the change is done.
 //!
-//! What it is for stands in `ringbeat_core::membership::{electorate, joint}`: with it a change of nodes or votes never makes
+//! What it is for stands in `ringbeat_cluster::membership::{electorate, joint}`: with it a change of nodes or votes never makes
 //! two quorums. One line for each, the present one last; node ids, as the configuration has them:
 //!
 //! ```text
@@ -22,11 +22,11 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use ringbeat_cluster::limits::ELECTORATES_KEPT;
+use ringbeat_cluster::membership::electorate::{Electorate, Mark, Record, Standing, Tenure, Unsafe};
+use ringbeat_cluster::mutation::Mutation;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::{Config, ConfigError, Service};
-use ringbeat_core::limits::ELECTORATES_KEPT;
-use ringbeat_core::membership::electorate::{Electorate, Mark, Record, Standing, Tenure, Unsafe};
-use ringbeat_core::mutation::Mutation;
 use thiserror::Error;
 
 pub use self::version::{automatic_version, renumbered};

@@ -5,9 +5,9 @@
 //! and to people, as the first half of its digits.
 
 use hkdf::Hkdf;
+use ringbeat_cluster::keyring::Held;
+use ringbeat_cluster::membership::envelope::PostKey;
 use ringbeat_config::{KeyError, KeyFiles, KeySet};
-use ringbeat_core::keyring::Held;
-use ringbeat_core::membership::envelope::PostKey;
 use sha2::Sha256;
 
 use crate::plane::{FrameKey, FrameKeys};

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ringbeat_adapters::report::FailoverSample;
 use ringbeat_adapters::ring_port_watch::PortAnswers;
 use ringbeat_adapters::scripts::ScriptNotice;
+use ringbeat_cluster::state::{Change, Entry, History, Outcome, ProposeError, StoreCondition};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
@@ -20,9 +21,8 @@ use ringbeat_core::node::controller::{CheckResult, ClaimResult};
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::reload::ReloadRefusal;
-use ringbeat_core::policy::desired::Alert;
-use ringbeat_core::state::{Change, Entry, History, Outcome, ProposeError, StoreCondition};
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
+use ringbeat_policy::desired::Alert;
 use tokio::sync::oneshot;
 
 use crate::keys::Keys;

@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use ringbeat_core::protocol::Versions;
+use ringbeat_cluster::protocol::Versions;
 
 static PLAYED: OnceLock<Versions> = OnceLock::new();
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use ringbeat_admin::redact::Redactor;
+use ringbeat_cluster::state::Place;
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{DiscoveryStep, ErrorReply, MeasureRequest, Request, Response, code, encode};
 use ringbeat_core::failover::inspection::MemberRequest;
-use ringbeat_core::policy::desired::Notes;
-use ringbeat_core::state::Place;
+use ringbeat_policy::desired::Notes;
 use tokio::sync::Mutex;
 
 use crate::messages::StateDoor;

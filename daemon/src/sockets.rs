@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
+use ringbeat_cluster::membership::envelope::{MAGIC, ROUTINE_AT};
 use ringbeat_common::limits::{NODES_MAX, QUEUE_PRIORITY};
-use ringbeat_core::membership::envelope::{MAGIC, ROUTINE_AT};
 use rustix::net::sockopt::set_socket_send_buffer_size_force;
 use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};

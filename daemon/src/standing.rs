@@ -11,7 +11,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ringbeat_core::quorum::{Rule, Said, Standing};
+use ringbeat_cluster::quorum::{Rule, Said, Standing};
 use thiserror::Error;
 
 use crate::persist::StateFile;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringbeat_adapters::operations::store_state;
+use ringbeat_cluster::state::{Change, Entry, History, OWN_AUTHOR, Outcome, Place, Short, Standing};
 use ringbeat_control::{ChangeReport, Committed, ErrorReply, StateReport, StoreState, code};
-use ringbeat_core::policy::desired::Notes;
-use ringbeat_core::state::{Change, Entry, History, OWN_AUTHOR, Outcome, Place, Short, Standing};
+use ringbeat_policy::desired::Notes;
 use tokio::time::Instant;
 
 use crate::messages::{StateDoor, StateNow};
@@ -225,8 +225,8 @@ const fn standing(standing: Standing) -> (StoreState, Option<&'static str>) {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_cluster::state::StoreCondition;
     use ringbeat_common::view::View;
-    use ringbeat_core::state::StoreCondition;
 
     use super::*;
 

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use ringbeat_cluster::state::{Change, Outcome, Place, Standing};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::node::messages::{ToReplication, ViewStatus};
-use ringbeat_core::state::{Change, Outcome, Place, Standing};
 use ringbeatd::keys::{Derived, Keys};
 use ringbeatd::messages::{FailoverDoor, RingMessage, inbox};
 use ringbeatd::network::{BoundInterface, LinkPath};

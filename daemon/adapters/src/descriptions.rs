@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome};
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 /// So long an agent may take to describe itself: somebody waits for it.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
 use ringbeat_control::FenceDeviceReport;
-use ringbeat_core::policy::desired::{Desired, FenceDevice};
+use ringbeat_policy::desired::{Desired, FenceDevice};
 
 use super::descriptions::{Descriptions, Silence};
 use super::failures::cut;

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_cluster::detector::LinkTimes;
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::quorum::{Takeover, Verdict};
+use ringbeat_cluster::state::Change;
+use ringbeat_cluster::told::{Told, ToldKind, UpCause};
 use ringbeat_common::view::View;
 use ringbeat_control::{
     Event, EventRecord, Evidence, LinkUpCause, ScriptEvent, ViewReport, incarnation_text,
 };
-use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::failover::{self, Key};
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::supervisor::ViewEvent;
-use ringbeat_core::policy::desired::{Desired, Notes};
-use ringbeat_core::quorum::{Takeover, Verdict};
-use ringbeat_core::state::Change;
-use ringbeat_core::told::{Told, ToldKind, UpCause};
+use ringbeat_policy::desired::{Desired, Notes};
 
 use crate::scripts::ScriptNotice;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
 use ringbeat_core::node::controller::parameters_for;
-use ringbeat_core::policy::desired::{Desired, FenceDevice};
+use ringbeat_policy::desired::{Desired, FenceDevice};
 
 use crate::descriptions::{Descriptions, Silence};
 use crate::failures::cut;

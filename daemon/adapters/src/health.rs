@@ -18,8 +18,8 @@ use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::migration::EngineState;
 use ringbeat_core::node::controller::{CheckResult, Controller};
-use ringbeat_core::policy::desired::Role;
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::Role;
+use ringbeat_policy::plan::Task;
 use serde::{Deserialize, Serialize};
 
 use super::descriptions::Descriptions;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use ringbeat_core::policy::desired::{Action, Desired, Kind, Meta, Role, Value};
-use ringbeat_core::policy::status::{Instance, NodeState, NodeStatus};
-use ringbeat_core::policy::{Status, utilization};
+use ringbeat_policy::desired::{Action, Desired, Kind, Meta, Role, Value};
+use ringbeat_policy::status::{Instance, NodeState, NodeStatus};
+use ringbeat_policy::{Status, utilization};
 
 /// The text for the agents of this node. Writing to a text does not fail.
 pub fn known(own: u8, names: &BTreeMap<u8, String>, desired: &Desired, status: &Status) -> String {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringbeat_admin::readiness::NetworkFaults;
 use ringbeat_admin::silence::{LAST_LINK_MS, PHASE_MAX_MS, SilenceMark};
+use ringbeat_cluster::detector;
+use ringbeat_cluster::told::{Told, ToldKind, UpCause};
 use ringbeat_control::{EdgeState, Event};
-use ringbeat_core::detector;
 use ringbeat_core::node::supervisor::Supervisor;
-use ringbeat_core::told::{Told, ToldKind, UpCause};
 
 use crate::events::EventNames;
 use crate::ring_port_watch::RingPortWatch;

@@ -10,7 +10,7 @@ use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::parameters::flaws;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
 use ringbeat_core::failover::inspection::{Finding, PATIENCE_NS, Question};
-use ringbeat_core::policy::desired::{Desired, FenceDevice};
+use ringbeat_policy::desired::{Desired, FenceDevice};
 
 use super::descriptions::{Description, Descriptions, Silence};
 use super::orders::agent_of;
@@ -196,7 +196,7 @@ fn unfit(device: &FenceDevice, described: &Metadata) -> Option<Finding> {
     (!described.can(Action::Reboot)).then(|| Finding { is_error: false, ..error(name, what, hint) })
 }
 
-fn text_of(parameters: &BTreeMap<String, ringbeat_core::policy::desired::Value>) -> BTreeMap<String, String> {
+fn text_of(parameters: &BTreeMap<String, ringbeat_policy::desired::Value>) -> BTreeMap<String, String> {
     parameters.iter().map(|(name, value)| (name.clone(), value.to_string())).collect()
 }
 

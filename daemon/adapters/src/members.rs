@@ -11,7 +11,7 @@ use ringbeat_core::failover::inspection::{
     Finding, HistoryScope, MemberQuery, MemberRequest, ResourceReload, StartTest, TakeoverQuery,
 };
 use ringbeat_core::node::admin::{ReloadOrder, ReloadResults};
-use ringbeat_core::policy::desired::Fence;
+use ringbeat_policy::desired::Fence;
 
 use crate::descriptions::Descriptions;
 use crate::orders::agent_of;

@@ -3,19 +3,19 @@
 use ringbeat_admin::outlook::short_list as list;
 use ringbeat_admin::readiness::configuration_digest;
 use ringbeat_admin::validate;
+use ringbeat_cluster::limits::STATE_TEXT_MAX;
+use ringbeat_cluster::slots::bits;
+use ringbeat_cluster::state::{OWN_AUTHOR, Short, Standing};
 use ringbeat_control::admin::{
     AdminAction, Operation, OperationCause as Cause, OperationKind, OperationReport, OperationState,
 };
 use ringbeat_control::{ErrorReply, StoreState, code};
-use ringbeat_core::limits::STATE_TEXT_MAX;
 use ringbeat_core::node::admin::{
     AdminOperation, AdminProgress, AdminRequest, FailureReason, HostAction, HostStep, OperationName,
     RecoveryCause, RefusalReason, Requester, RestartObstacle, WaitReason,
 };
 use ringbeat_core::node::controller::{Controller, NodeRequest};
-use ringbeat_core::policy::desired::{self, Desired, StoredOperation};
-use ringbeat_core::slots::bits;
-use ringbeat_core::state::{OWN_AUTHOR, Short, Standing};
+use ringbeat_policy::desired::{self, Desired, StoredOperation};
 
 use crate::requests::slot_of;
 

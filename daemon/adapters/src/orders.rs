@@ -10,8 +10,8 @@ use std::time::Duration;
 use ringbeat_agents::{Action, Agent, Backoff, Care, Check, Every, Limit, Order, REACH_MAX, Role, Service};
 use ringbeat_core::failover::{Act, Timeout};
 use ringbeat_core::node::controller::{DeathPolicy, DeviceAction, DeviceOrder, timeout_ms_of};
-use ringbeat_core::policy::desired::{self, Fence, Kind, REACH_ADDRESSES_MAX, Reach, Resource, Value};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{self, Fence, Kind, REACH_ADDRESSES_MAX, Reach, Resource, Value};
+use ringbeat_policy::plan::Task;
 
 use super::descriptions::Descriptions;
 

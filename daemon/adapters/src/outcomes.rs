@@ -7,9 +7,9 @@ use ringbeat_core::node::controller::{
     ActionResult, AttributeChange, AttributeRequest, AttributeScope, CheckResult, Controller,
     ControllerInput, brings_up,
 };
-use ringbeat_core::policy::desired::Kind;
-use ringbeat_core::policy::plan::Task;
-use ringbeat_core::policy::status::HardError;
+use ringbeat_policy::desired::Kind;
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::status::HardError;
 
 /// Reports the outcome of an action.
 pub fn finish(outcome: Outcome, controller: &mut Controller, now_ns: u64) {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Code, Outcome};
 use ringbeat_core::node::controller::parameters_for;
-use ringbeat_core::policy::desired::FenceDevice;
+use ringbeat_policy::desired::FenceDevice;
 
 /// The tests of one device. All run once, and then one in each interval, because each is a login.
 #[derive(Default)]

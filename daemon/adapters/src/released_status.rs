@@ -3,8 +3,8 @@
 //! The command of release 0.5.0 refuses a status with a field that it does not know, so later fields travel only in the details.
 
 use ringbeat_control::{ErrorScope, FailoverReport, InstanceDetails, NodeDetails};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::status::{HardError, Instance, NodeStatus};
+use ringbeat_policy::Status;
+use ringbeat_policy::status::{HardError, Instance, NodeStatus};
 
 /// Puts a status into an answer.
 ///

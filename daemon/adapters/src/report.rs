@@ -9,10 +9,10 @@ use ringbeat_control::{
     ActReport, ErrorReply, FailoverPhase, FailoverReport, FencingOutcome, FencingReport, code,
 };
 use ringbeat_core::node::controller::{Controller, DeviceReport};
-use ringbeat_core::policy::desired::{Desired, Fencing};
-use ringbeat_core::policy::signal::NodeSignal;
-use ringbeat_core::policy::status::{NodeState, NodeStatus};
-use ringbeat_core::policy::{self, Status};
+use ringbeat_policy::desired::{Desired, Fencing};
+use ringbeat_policy::signal::NodeSignal;
+use ringbeat_policy::status::{NodeState, NodeStatus};
+use ringbeat_policy::{self as policy, Status};
 
 use crate::health::Health;
 use crate::{operations, released_status, trial};

@@ -3,7 +3,7 @@
 use ringbeat_control::{ErrorReply, Request, code};
 use ringbeat_core::failover::Input;
 use ringbeat_core::node::controller::{Controller, NodeRequest, PendingCleanup};
-use ringbeat_core::policy::signal::SignalKind;
+use ringbeat_policy::signal::SignalKind;
 
 use crate::report::EXCUSE;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringbeat_admin::readiness::{ResourceFault, ResourceFaultKind};
 use ringbeat_agents::{DEATH_WINDOW, Report, WINDOW_DEATHS_MAX};
 use ringbeat_core::failover::Key;
-use ringbeat_core::policy::desired::{FAILURE_WINDOW_S, WINDOW_FAILURES_MAX};
+use ringbeat_policy::desired::{FAILURE_WINDOW_S, WINDOW_FAILURES_MAX};
 
 const _: () = assert!(DEATH_WINDOW.as_secs() == FAILURE_WINDOW_S && WINDOW_DEATHS_MAX == WINDOW_FAILURES_MAX);
 

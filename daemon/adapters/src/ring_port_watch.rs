@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use ringbeat_admin::readiness::NetworkFaults;
+use ringbeat_cluster::detector::PeerState;
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::limits::NODES_MAX;
-use ringbeat_core::detector::PeerState;
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::supervisor::Supervisor;
 
 use crate::events::EventNames;

@@ -9,10 +9,10 @@ use ringbeat_core::failover::{Input, Key};
 use ringbeat_core::node::controller::{
     AttributeChange, AttributeRequest, AttributeScope, Controller, ControllerInput,
 };
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Kind, Role};
-use ringbeat_core::policy::scene::{is_unique, settle};
-use ringbeat_core::policy::status::{Instance, NodeState};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, Kind, Role};
+use ringbeat_policy::scene::{is_unique, settle};
+use ringbeat_policy::status::{Instance, NodeState};
 
 use crate::health::Health;
 use crate::scripts::ScriptNotice;

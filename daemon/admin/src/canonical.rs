@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use ringbeat_config::lenient::{self, Canonical, PathStep, ReadError, Rewrite};
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 use toml_edit::{DocumentMut, Item, Key, Value};
 
 use crate::error::InvalidConfig;

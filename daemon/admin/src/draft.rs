@@ -3,7 +3,7 @@
 //! An entry is a table with a `name` in one of the lists, written `[[resource]]` or `resource = [{ … }]`. A comment right above
 //! an entry goes with it; one that an empty line parts from it stays. Deliberately not here: what the values mean.
 
-use ringbeat_core::policy::desired::Migration;
+use ringbeat_policy::desired::Migration;
 use toml_edit::{
     Array, ArrayOfTables, DocumentMut, InlineTable, Item, RawString, Table, TableLike, TomlError, Value,
 };

@@ -8,7 +8,7 @@ pub mod groups;
 mod operations;
 pub mod properties;
 
-use ringbeat_core::policy::desired::{Desired, Meta, Moment, Role};
+use ringbeat_policy::desired::{Desired, Meta, Moment, Role};
 use toml_edit::{Array, TableLike, Value};
 
 use crate::draft::{Draft, set, unset};
@@ -316,7 +316,7 @@ mod tests {
     use crate::span::Span;
 
     fn move_to(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Result<(), EditError> {
-        crate::marks::move_to(draft, ground, wish, ringbeat_core::policy::score::Score::INFINITY)
+        crate::marks::move_to(draft, ground, wish, ringbeat_policy::score::Score::INFINITY)
     }
 
     const BEFORE: &str = r#"# The shop. Ask ann before you change it.

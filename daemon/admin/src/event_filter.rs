@@ -3,7 +3,7 @@
 use jiff::civil::{DateTime, Time};
 use jiff::{Span, Timestamp, ZonedDateTime};
 use ringbeat_control::{Event, EventRecord};
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use crate::event_log::time_of;
 

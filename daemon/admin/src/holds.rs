@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 
-use ringbeat_core::policy::desired::{Desired, Meta, Node, Role};
+use ringbeat_policy::desired::{Desired, Meta, Node, Role};
 use toml_edit::Value;
 
 use crate::draft::{Draft, set};

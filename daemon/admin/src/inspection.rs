@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::{FindingReport, InspectionReport};
-use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, ResourcePattern};
-use ringbeat_core::policy::score::Score;
-use ringbeat_core::policy::status::Status;
+use ringbeat_policy::desired::{Desired, Kind, Location, Notes, Properties, ResourcePattern};
+use ringbeat_policy::score::Score;
+use ringbeat_policy::status::Status;
 use serde::Serialize;
 
 use crate::resource_index::{ResourceIndex, predecessors};

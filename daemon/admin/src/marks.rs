@@ -2,8 +2,8 @@
 //!
 //! Deliberately not here: constraints with other names; `clear` leaves them alone.
 
-use ringbeat_core::policy::desired::{Desired, Location, Moment, NAME_BYTES_MAX};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{Desired, Location, Moment, NAME_BYTES_MAX};
+use ringbeat_policy::score::Score;
 use toml_edit::Value;
 
 use crate::draft::Draft;

@@ -1,10 +1,10 @@
 //! Plans `resource move`: where to, and whether the resource would stay there without a constraint.
 
-use ringbeat_core::policy::desired::{Desired, Location, Role};
-use ringbeat_core::policy::exclusions;
-use ringbeat_core::policy::scene::settle;
-use ringbeat_core::policy::score::Score;
-use ringbeat_core::policy::status::Status;
+use ringbeat_policy::desired::{Desired, Location, Role};
+use ringbeat_policy::exclusions;
+use ringbeat_policy::scene::settle;
+use ringbeat_policy::score::Score;
+use ringbeat_policy::status::Status;
 
 /// Scores from here on are INFINITY.
 const SCORE_LIMIT: i64 = 1_000_000;
@@ -127,7 +127,7 @@ impl MovePlanner<'_> {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::scene::beginning;
+    use ringbeat_policy::scene::beginning;
 
     use super::*;
 

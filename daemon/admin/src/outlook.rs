@@ -3,11 +3,11 @@
 //! The planner of the daemon answers, from what is true now. Deliberately not here: probes, monitors and notices.
 
 use ringbeat_core::node::admin::rehearse;
-use ringbeat_core::policy::desired::{Desired, OperationPhase, Role, StoredOperation};
-use ringbeat_core::policy::plan;
-use ringbeat_core::policy::plan::{Step, Task};
-use ringbeat_core::policy::scene::settle;
-use ringbeat_core::policy::status::Status;
+use ringbeat_policy::desired::{Desired, OperationPhase, Role, StoredOperation};
+use ringbeat_policy::plan;
+use ringbeat_policy::plan::{Step, Task};
+use ringbeat_policy::scene::settle;
+use ringbeat_policy::status::Status;
 use serde::Serialize;
 
 use crate::edits::effective;
@@ -88,7 +88,7 @@ impl Outlook {
     }
 }
 
-/// What a demotion costs if [`Resource::is_demotion_final`](ringbeat_core::policy::desired::Resource::is_demotion_final).
+/// What a demotion costs if [`Resource::is_demotion_final`](ringbeat_policy::desired::Resource::is_demotion_final).
 pub const FINAL_DEMOTION: &str =
     "its agent cannot take a former primary back, so that one then needs a new copy of the data";
 
@@ -149,7 +149,7 @@ pub fn removed_running(before: &Desired, after: &Desired, status: Option<&Status
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::scene::beginning;
+    use ringbeat_policy::scene::beginning;
 
     use super::*;
 

@@ -9,11 +9,11 @@ use ringbeat_control::{
     ActReport, FailedAction, FailoverPhase, FailoverReport, FenceDeviceReport, InstanceState, StateReport,
     StoreState,
 };
-use ringbeat_core::policy::desired::{Action, Desired, Fence, Role};
-use ringbeat_core::policy::plan;
-use ringbeat_core::policy::plan::{Placement, Plan, Step, Task};
-use ringbeat_core::policy::signal::{NodeSignal, SignalKind};
-use ringbeat_core::policy::status::{Instance, Migration, NodeState, NodeStatus, Status};
+use ringbeat_policy::desired::{Action, Desired, Fence, Role};
+use ringbeat_policy::plan;
+use ringbeat_policy::plan::{Placement, Plan, Step, Task};
+use ringbeat_policy::signal::{NodeSignal, SignalKind};
+use ringbeat_policy::status::{Instance, Migration, NodeState, NodeStatus, Status};
 use serde::Serialize;
 
 use crate::outlook::{is_felt, named};

@@ -1,6 +1,6 @@
 //! The effects of replacing the whole cluster configuration on settings that were made at run time.
 
-use ringbeat_core::policy::desired::{Desired, Location, Migration, Notes};
+use ringbeat_policy::desired::{Desired, Location, Migration, Notes};
 
 use crate::draft::Draft;
 use crate::error::InvalidConfig;

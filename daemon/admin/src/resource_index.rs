@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::policy::desired::{self, Desired, Group, Meta, Resource, Role};
+use ringbeat_policy::desired::{self, Desired, Group, Meta, Resource, Role};
 
 use crate::event_filter::resources_of;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use ringbeat_config::lenient::{field_named, fields_of, variant_named};
-use ringbeat_core::policy::desired::{self, Meta, Role};
+use ringbeat_policy::desired::{self, Meta, Role};
 use toml_edit::{Array, InlineTable, Value};
 
 use crate::error::EditError;

@@ -1,8 +1,8 @@
 //! Recognises a benchmark's silences among a node's events, so that no tool takes them for faults.
 
+use ringbeat_cluster::state::OWN_AUTHOR;
 use ringbeat_control::{Event, EventRecord};
 use ringbeat_core::node::admin::{SILENCE_END_REASON, SILENCE_MAX_MS, SILENCE_REASON};
-use ringbeat_core::state::OWN_AUTHOR;
 
 use crate::event_log::time_of;
 

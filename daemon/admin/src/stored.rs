@@ -3,7 +3,7 @@
 //! Call these functions, and not `toml::from_str`. That one is generic, so each crate that calls it compiles and optimises
 //! its own parser for every type of the configuration.
 
-use ringbeat_core::policy::desired::{Desired, Notes};
+use ringbeat_policy::desired::{Desired, Notes};
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 

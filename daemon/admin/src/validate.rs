@@ -2,7 +2,7 @@
 
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::lenient;
-use ringbeat_core::policy::desired::{Desired, Fault, Notes};
+use ringbeat_policy::desired::{Desired, Fault, Notes};
 
 use crate::canonical::read_error;
 use crate::error::InvalidConfig;

@@ -7,8 +7,8 @@ use std::cell::OnceCell;
 use std::time::Duration;
 
 use ringbeat_control::{FailoverPhase, FailoverReport};
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::status::{NodeState, Status};
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::status::{NodeState, Status};
 
 use crate::error::InvalidConfig;
 use crate::overview::Stale;
@@ -156,7 +156,7 @@ fn version_numbers(version: &str) -> Vec<u64> {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::scene::beginning;
+    use ringbeat_policy::scene::beginning;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Warnings about a cluster configuration that is valid, but unlikely to work as intended.
 
-use ringbeat_core::policy::desired::{Desired, Fence, Location, Resource, Role};
+use ringbeat_policy::desired::{Desired, Fence, Location, Resource, Role};
 
 use crate::edits::effective;
 use crate::inspection::Remark;

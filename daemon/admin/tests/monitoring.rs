@@ -10,9 +10,9 @@ use ringbeat_control::{
     ClusterSnapshot, FailoverPhase, FailoverReport, HealthLevel, QuorumNode, QuorumReport,
     RESPONSE_BYTES_MAX, RingState, StateReport, StoreState,
 };
-use ringbeat_core::policy::desired::{Desired, RESOURCES_MAX, Role};
-use ringbeat_core::policy::scene::{beginning, settle};
-use ringbeat_core::policy::status::Status;
+use ringbeat_policy::desired::{Desired, RESOURCES_MAX, Role};
+use ringbeat_policy::scene::{beginning, settle};
+use ringbeat_policy::status::Status;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -1,6 +1,6 @@
 //! Tells a node configuration from a cluster configuration by its keys.
 
-use ringbeat_core::policy::desired::{Desired, Node, Properties};
+use ringbeat_policy::desired::{Desired, Node, Properties};
 use toml::de::{DeTable, DeValue};
 
 use crate::lenient::{field_named, fields_of, mask};

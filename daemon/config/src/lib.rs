@@ -41,7 +41,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use miette::NamedSource;
-use ringbeat_core::quorum::{Rule, Voters};
+use ringbeat_cluster::quorum::{Rule, Voters};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 pub use crate::corosync::{CorosyncConfig, is_cmap_key};

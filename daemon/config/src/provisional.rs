@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ringbeat_core::quorum::Rule;
+use ringbeat_cluster::quorum::Rule;
 
 use crate::{Config, Datapath};
 

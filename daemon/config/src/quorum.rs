@@ -1,12 +1,12 @@
 //! `[quorum]`: the options of votequorum(5) by their names, as the rule that the core goes by.
 //!
-//! What they mean, and which cannot be together, is known to `ringbeat_core::quorum` alone; here a refusal gets its
+//! What they mean, and which cannot be together, is known to `ringbeat_cluster::quorum` alone; here a refusal gets its
 //! place. An option that says what would be so without it gives the same rule as none.
 
-use ringbeat_common::limits::NODES_MAX;
-use ringbeat_core::quorum::{
+use ringbeat_cluster::quorum::{
     DEVICE_SYNC_TIMEOUT_MS, DEVICE_TIMEOUT_MS, Device, Odds, Rule, TieBreaker, Voters, WINDOW_MS,
 };
+use ringbeat_common::limits::NODES_MAX;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use toml::Spanned;
 

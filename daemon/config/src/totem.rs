@@ -4,7 +4,7 @@
 //! Each one that is not set follows from the others, and from the slowest link's deadline; so whoever sets one thing need not
 //! know the rest. What each is for, and where that differs from Corosync, stands in `docs/design/ring.md`.
 //!
-//! Deliberately not here: what is done with them. That is `ringbeat_core::srp` and `ringbeat_core::membership`.
+//! Deliberately not here: what is done with them. That is `ringbeat_cluster::srp` and `ringbeat_cluster::membership`.
 
 use serde::Serialize;
 use toml::Spanned;

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use miette::{GraphicalReportHandler, GraphicalTheme, NarratableReportHandler};
 use proptest::prelude::*;
+use ringbeat_cluster::quorum::{Rule, TieBreaker};
 use ringbeat_config::{Config, ConfigError, Datapath, Profile};
-use ringbeat_core::quorum::{Rule, TieBreaker};
 
 const SMALL: &str = r#"
 [cluster]

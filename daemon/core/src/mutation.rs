@@ -3,174 +3,25 @@
 //! Deliberately not a cargo feature: the machines under test are then the very code that ships. Nobody else builds
 //! one with anything but [`Mutation::None`].
 
+pub use ringbeat_cluster::mutation::Mutation as ClusterMutation;
+pub use ringbeat_policy::mutation::Mutation as PolicyMutation;
+
 /// The clause that is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mutation {
     /// None: as it ships.
     #[default]
     None,
-    /// One late link is a peer down, whatever the other links hear.
-    OneLateIsDown,
-    /// Own links never count as down.
-    OwnLinkIgnored,
-    /// A peer that is down is told down again.
-    DownAgain,
-    /// "Gone" is not heard.
-    GoneIgnored,
-    /// A link that comes back counts at once.
-    DampingSkipped,
-    /// A damped link never counts again.
-    DampingForever,
-    /// Flaps keep out a peer that is heard again.
-    PeerDamped,
-    /// A peer that cannot be reached on the ring's port stays in the view.
-    RingBlockKept,
-    /// Peers that cannot be reached on the ring's port are left out even if the rest is no majority.
-    RingSplitsAll,
-    /// One of two nodes goes on alone although the other may have done so before.
-    StaleSurvives,
-    /// One of two nodes takes the tie-breaking vote without its peer's consent.
-    TieVoteSeized,
-    /// It takes the vote before its peer has seen that it asks for it.
-    TieVoteUnconfirmed,
-    /// It yields the vote while it still has a lease that needed no grant.
-    TieVoteYieldedEarly,
-    /// The vote stays with a node whose resources have moved to its peer.
-    TieVoteStays,
-    /// A graceful restart loses the vote.
-    TieVoteForgotten,
-    /// The node that has the vote needs its peer's grants until it has a view alone.
-    TieVoteUncounted,
-    /// A node that has quorum only by that vote starts a resource without a gate.
-    TieStartsUngated,
-    /// It promotes an instance.
-    TiePromotes,
-    /// A majority serves beside a sole survivor that it hears.
-    SurvivorUnheeded,
-    /// A recovered state does not outrank the one before.
-    RecoveryInPlace,
-    /// A stalled daemon never fails.
-    StallForever,
-    /// A Hello alone is believed.
-    HelloBelieved,
-    /// A nonce is used again after a success.
-    NonceKept,
-    /// An incarnation is accepted over and over.
-    AcceptRepeated,
-    /// A Hello is not repeated.
-    HelloOnce,
-    /// Nobody looks for a second machine with the own slot.
-    OwnSlotIgnored,
-    /// A machine that knows itself to be a duplicate no longer answers the other.
-    DuplicateMute,
-    /// A view is installed before all members have announced it.
-    InstallEarly,
-    /// Every node takes itself for one in front.
-    AlwaysInFront,
-    /// Any announced view is announced, whatever the own choice is.
-    FollowAnything,
-    /// What is new is said once, and again with the gossip only.
-    NewsOnce,
-    /// Rows of others are not passed on to those who do not hear them.
-    RowsKept,
-    /// A superseded incarnation is accepted again.
-    SupersededBelieved,
-    /// A safe message is delivered as soon as it is there.
-    SafeAtOnce,
-    /// What the token says once counts as what all have.
-    SafeOnce,
-    /// What a node has said that it will deliver it forgets at the next change.
-    ObligationForgotten,
-    /// What this node has sent it delivers before what another one sent just before it.
-    OwnFirst,
-    /// Behind what is missing everything is delivered.
-    GapIgnored,
-    /// A message that a change has interrupted goes on where it was.
-    CutKept,
-    /// A token that has been here is taken again.
-    TokenTwice,
-    /// A token that waits for an answer has its visit before that, and another one behind it.
-    VisitedTwice,
-    /// A visit that goes on is one, and what comes in it another.
-    StayIsVisit,
-    /// A ring is installed as soon as nobody seems to have more.
-    RingEarly,
-    /// Nobody gives the others what they lack.
-    NothingGiven,
-    /// A packet of any ring is taken for one of this.
-    AnyRing,
-    /// Whether there is more to give is said only after giving.
-    FlagLate,
-    /// What is left of a ring is delivered from where all have all on, whatever was delivered already.
-    RestAgain,
-    /// Whoever was in the ring before is taken for one who comes from there, whatever the commit token tells.
-    TogetherGuessed,
-    /// A view's id does not say who has proposed it.
-    ProposerUnnamed,
-    /// A daemon starts with epochs that one before it may have used.
-    CeilingForgotten,
-    /// What another node tells of its processes is passed over.
-    RollIgnored,
-    /// Processes of nodes that are gone stay in their groups.
-    GhostsKept,
+    /// One of the protocols.
+    Cluster(ClusterMutation),
+    /// One of the planner.
+    Policy(PolicyMutation),
     /// A ring that does not turn is left at that.
     RingKeptWhenLost,
-    /// Half of the expected votes are a quorum.
-    HalfIsEnough,
-    /// Any half wins a tie.
-    AnyHalfWins,
-    /// Who has lost a quorum goes by what it expected before, though others may have gone on with less.
-    LossForgotten,
-    /// Newcomers make up for those who were quorate last, and are elsewhere.
-    NewcomersCount,
-    /// Whoever is quorate gives resources to its members, majority or not.
-    OwnersByAnyQuorum,
-    /// While votes change, a majority of those after is enough.
-    NeverJoint,
-    /// A change is done as soon as it has begun.
-    PartedEarly,
     /// A reload that follows a change or a start closely is refused.
     ReloadImpatient,
     /// A shutdown does not wait for the end of a joint quorum that needs its node.
     LeftWhileJoint,
-    /// A daemon that starts with another lease length or address list uses it at once.
-    TermsAtStart,
-    /// One of two nodes removes the other, which is not known to be down.
-    HalfShrinks,
-    /// What the quorum device said of one view counts for the next.
-    DeviceAnswerKept,
-    /// A change counts as durable before it is on the disk.
-    DiskUnawaited,
-    /// Whoever proposed a change is told as soon as it has its place.
-    AnswerEarly,
-    /// A change has its place before all members have received it.
-    AgreedOnly,
-    /// What a view takes over keeps its old place.
-    PlaceKept,
-    /// A view takes over what its first member has.
-    FirstWins,
-    /// A new store has a vote.
-    NewStoreVotes,
-    /// Any view changes the state.
-    FewMerge,
-    /// Stores get a vote before all voters have what the view has taken over.
-    VoteAtOnce,
-    /// It goes on though half of the stores came back empty.
-    LossIgnored,
-    /// Stores of two clusters are merged.
-    StrangersMixed,
-    /// Changes get their place in a transitional configuration, too.
-    RestOrdered,
-    /// A change comes about whatever it was made from.
-    BaseIgnored,
-    /// What was meant for another view is taken.
-    AnyViewTaken,
-    /// That the other one of two nodes was fenced counts after it has come back.
-    FenceKept,
-    /// Of two nodes, one goes on alone that has not seen the other in this life.
-    AnyoneAlone,
-    /// A node thinks that the other one cannot go on alone while its store still says so.
-    AbreastEarly,
     /// A lost node starts nothing, whatever quorum it may have.
     OthersIdle,
     /// An order of another view, or one that comes when the own view is over, is begun.
@@ -209,10 +60,6 @@ pub enum Mutation {
     RepeatsIgnored,
     /// A resource that failed starts have left without a node stays down.
     StartsNotRetried,
-    /// A resource without operations has no monitor.
-    Unmonitored,
-    /// A healthy resource moves to balance the nodes.
-    StickinessZero,
     /// A start that was refused counts as one that may have left something running.
     RefusedStartStopped,
     /// The watchdog is only for what its own node has started.
@@ -227,16 +74,8 @@ pub enum Mutation {
     FenceOrderAssumed,
     /// A node takes the first turn at fencing although its peer is still a sole survivor.
     SurvivorRanked,
-    /// A node that was never seen is fenced although no action waits for that.
-    UnseenAlwaysFenced,
-    /// With `no_quorum_policy = "ignore"`, a majority does not fence a lost node that runs nothing.
-    IdleMinoritySpared,
     /// A node that has lost its clients together with its peer keeps the first turn to fence.
     DeafFencesFirst,
-    /// A node is rebooted however often the same resource has it fenced.
-    FencedAgain,
-    /// A resource that fails again on a fenced node is restarted where it is healthy.
-    RelapseRestarts,
     /// A node without quorum has no grace period.
     StoppedAtOnce,
     /// The first majority after an outage of the whole network does not wait for the other nodes.
@@ -247,12 +86,6 @@ pub enum Mutation {
     FlappingForgiven,
     /// The coordinator does not allow for a watchdog that is fed without a lease.
     ExtensionUnawaited,
-    /// Discovery keeps a list that has fewer than the expected votes.
-    DiscoveryKeptEarly,
-    /// A node gives up its list for that of another cluster.
-    DiscoveryOriginIgnored,
-    /// An announcement counts without a fresh echo.
-    DiscoveryReplayed,
     /// A node unfences itself while it still runs resources.
     UnfencedWhileActive,
     /// A node unfences itself in a view without a majority.
@@ -275,16 +108,10 @@ pub enum Mutation {
     TakeoverUnadmitted,
     /// The stored report of absent nodes counts although the store has been in a later view.
     AbsenceTrusted,
-    /// A sole survivor gives up its role before its disk says so.
-    GivenUpInMemory,
-    /// A sole survivor counts only while it is heard.
-    SurvivorForgotten,
     /// A node runs its scripts for MASTER while its gate is shut.
     MasterBehindShutGate,
     /// A holder does not run its scripts for MASTER again after another node may have.
     MasterNotRepeated,
-    /// A restarted member is taken to know that no other nodes have served.
-    ContinuityAssumed,
     /// An address is added before it has an entry in the gate table.
     AddedWithoutGate,
     /// An `[[address]]` is not announced when its gate opens.
@@ -301,10 +128,6 @@ pub enum Mutation {
     PortUnchecked,
     /// An idle node that is cut off keeps a healthy witness out of the view.
     CutOffKeepsPlace,
-    /// A floating IP avoids a node that is cut off, even if it or its database then runs nowhere.
-    CutOffStrands,
-    /// A database moves with its floating IP before the grace period is over.
-    CutOffHasNoGrace,
     /// An action begins although the supervisor says that its view has ended.
     ViewUnchecked,
     /// The attributes of agents do not outlast a graceful restart.
@@ -325,8 +148,6 @@ pub enum Mutation {
     RingLossMissed,
     /// Scripts go on waiting for a restart that was refused.
     HoldKept,
-    /// With availability first, a node does not listen after it has booted or got its carrier back.
-    PresumedAtOnce,
     /// With availability first, a node that boots alone waits for its peer.
     LoneBootWaits,
     /// An address is claimed at the provider without the supervisor's permission.
@@ -337,8 +158,6 @@ pub enum Mutation {
     SharedFailureMoves,
     /// No disk space is reserved for the state files.
     SpaceUnreserved,
-    /// A graceful restart does not hand over which configuration is committed.
-    CommitForgotten,
     /// A new daemon does nothing until it has a committed configuration.
     StoredIgnored,
     /// A new daemon places resources by the configuration on its disk.
@@ -349,10 +168,6 @@ pub enum Mutation {
     PowerOffTrusted,
     /// A node does not report that its MASTER script may have ended after that of the next holder.
     LateMasterUntold,
-    /// A majority commits changes that a sole survivor among its members cannot store.
-    SurvivorOutrun,
-    /// A node leaves its view because a peer in a graceful restart has not missed a lost node yet.
-    RestartUnawaited,
     /// An operation does not wait for its resources to stop.
     StopUnawaited,
     /// A recovery declares one node after the other off, until one is refused.
@@ -387,10 +202,6 @@ pub enum Mutation {
     BudgetForgotten,
     /// A graceful restart loses a survivor's unstored fence devices.
     DevicesForgotten,
-    /// A hold also protects a gated instance of a resource that serves on another node.
-    LeftoverHeld,
-    /// A floating IP of a node in maintenance is not put back after a restart of its daemon.
-    AddressNotRestored,
     /// A floating IP that was lost and has returned during a hold still counts as failed.
     HeldFailureKept,
     /// One new daemon ends a cluster stop, although others have never stopped.
@@ -421,8 +232,6 @@ pub enum Mutation {
     EngineResumedEarly,
     /// The former engine stays disabled and suspended when it gets the resources back.
     EngineNotResumed,
-    /// A peer whose ring port is blocked joins again after each reboot.
-    RingBlockForgotten,
     /// A node does not report the faults of its links.
     LinkFaultsUnshared,
     /// A node does not report that its disk fails.
@@ -441,26 +250,12 @@ pub enum Mutation {
     UnleasedNotAhead,
     /// The target of a migration is not probed again when its lost source returns.
     SenderForgotten,
-    /// A stop without quorum waits for the probes of other nodes.
-    StopAwaitsProbes,
     /// A node that has shut down and left an unmanaged resource counts as not probed once the maintenance ends.
     LeaverUnknown,
-    /// A row does not say that its node runs resources.
-    ServingUntold,
     /// A watchdog counts as disarmed until its arming has returned.
     ArmingForgotten,
-    /// A joining node with more votes at once expels a member that it has not met yet.
-    NewcomerDisplaces,
-    /// The first node that misses a peer forms a minority, if the other members miss it a few intervals later.
-    SlowerPeerUnawaited,
-    /// A node that still answers heartbeats is left out at once, so the others' leases end before the new view grants any.
-    ExcludedAtOnce,
-    /// The same for the former incarnation of a member.
-    ReplacedAtOnce,
     /// A daemon replaces a crashed one before the peers can have heard of the crash.
     CrashUnnoticed,
-    /// A member in a graceful restart is left out of the view, because it cannot meet a daemon that starts meanwhile.
-    RestartingExcluded,
     /// A daemon exits for a graceful restart between the announcement of a view and its installation.
     RestartedMidView,
     /// A node that a benchmark silences has only the configured grace period.
@@ -479,12 +274,8 @@ pub enum Mutation {
     SupersededOpens,
     /// A primary that may be superseded is not restarted.
     SupersededStays,
-    /// A member that has lost its pins counts as a witness that no view was missed.
-    BootedInFront,
     /// An instance that runs outside its gate counts as protected by the lease.
     EscapeIgnored,
-    /// Without fence devices, such an instance is replaced like one behind the gate.
-    EscapedReplaced,
     /// An agent's attributes take effect when its action ends.
     AttributesLate,
     /// The agent of an instance that may have been replaced changes attributes.
@@ -503,6 +294,28 @@ pub enum Mutation {
     EarlyElection,
     /// A primary behind the gate that cannot be stopped waits for a fence device.
     HungPrimaryAwaited,
-    /// Of two primaries that both have their floating IP, the scores choose.
-    EarlierPrimaryStays,
+}
+
+impl From<ClusterMutation> for Mutation {
+    fn from(mutation: ClusterMutation) -> Self {
+        Self::Cluster(mutation)
+    }
+}
+
+impl From<PolicyMutation> for Mutation {
+    fn from(mutation: PolicyMutation) -> Self {
+        Self::Policy(mutation)
+    }
+}
+
+impl Mutation {
+    /// The one for the protocols.
+    pub const fn of_cluster(self) -> ClusterMutation {
+        if let Self::Cluster(mutation) = self { mutation } else { ClusterMutation::None }
+    }
+
+    /// The one for the planner.
+    pub const fn of_policy(self) -> PolicyMutation {
+        if let Self::Policy(mutation) = self { mutation } else { PolicyMutation::None }
+    }
 }

@@ -1,5 +1,3 @@
-//! The policy engine and the ring from outside.
+//! The node from outside.
 
 mod files;
-mod policy;
-mod scenarios;

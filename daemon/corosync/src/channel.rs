@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use ringbeat_cluster::cpg::{Member, Name, Piece, Reason, Refused};
 use ringbeat_config::Config;
-use ringbeat_core::cpg::{Member, Name, Piece, Reason, Refused};
 use ringbeat_mailbox::{LOSSLESS, RecvTimeoutError, Sender, Wake};
 
 use crate::{CommandError, Statistics, Validity};

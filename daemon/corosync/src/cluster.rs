@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_config::{Config, Node};
-use ringbeat_core::membership::choice::bits;
 
 /// What all services know of the nodes.
 #[derive(Debug)]

@@ -7,7 +7,7 @@
 //! A message of another kind is ignored.
 
 use bytes::Bytes;
-use ringbeat_core::cpg::{Name, Piece};
+use ringbeat_cluster::cpg::{Name, Piece};
 
 use crate::channel::{Call, Outbound, ServerEnd};
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::channel::{Delivery, GroupChange, GroupMessage, QuorumVerdict};
-use ringbeat_core::cpg::Name;
+use ringbeat_cluster::cpg::Name;
 
 /// With more than this held, the change is released as having no quorum.
 const HELD_BYTES_MAX: usize = 32 << 20;
@@ -221,7 +221,7 @@ mod tests {
     use proptest::prelude::*;
     use proptest::strategy::ValueTree as _;
     use proptest::test_runner::TestRunner;
-    use ringbeat_core::cpg::{Member, Piece};
+    use ringbeat_cluster::cpg::{Member, Piece};
 
     use super::*;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ringbeat_admin::inspection::Remark;
 use ringbeat_agents::metadata::Metadata;
-use ringbeat_core::policy::desired::{Action, Desired, Kind, Operation, Resource, Role};
-use ringbeat_core::policy::scene::is_promotable;
+use ringbeat_policy::desired::{Action, Desired, Kind, Operation, Resource, Role};
+use ringbeat_policy::scene::is_promotable;
 
 use crate::agent::ocf_metadata;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ringbeat_admin::view::{ClusterView, ViewSource};
 use ringbeat_control::{Client, ClientError, FailoverReport};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::Desired;
 use serde::de::Error;
 
 use crate::failure::Failure;

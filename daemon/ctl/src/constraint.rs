@@ -5,7 +5,7 @@
 use clap::{Subcommand, ValueEnum};
 use ringbeat_admin::edits::{constrain, remove_constraint, score};
 use ringbeat_admin::settings::role;
-use ringbeat_core::policy::desired::{Desired, Moment, OrderKind, ResourceSet, Role};
+use ringbeat_policy::desired::{Desired, Moment, OrderKind, ResourceSet, Role};
 use serde::Serialize;
 use toml_edit::Value;
 

@@ -10,8 +10,8 @@ use ringbeat_admin::stored;
 use ringbeat_config::Config;
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{Client, ClientError, KernelFeature};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::Desired;
 
 use crate::exit::Exit;
 use crate::failure::Failure;

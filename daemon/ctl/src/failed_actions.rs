@@ -2,7 +2,7 @@
 
 pub(crate) use ringbeat_admin::overview::current_failures as current;
 use ringbeat_control::FailedAction;
-use ringbeat_core::policy::desired::Moment;
+use ringbeat_policy::desired::Moment;
 
 use crate::table::one_line;
 
@@ -29,7 +29,7 @@ pub(crate) fn section(failures: &[FailedAction]) -> String {
 #[cfg(test)]
 mod tests {
     use ringbeat_control::FailoverReport;
-    use ringbeat_core::policy::status::{Instance, Status};
+    use ringbeat_policy::status::{Instance, Status};
 
     use super::*;
 

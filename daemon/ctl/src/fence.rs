@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ringbeat_admin::span::Span;
 use ringbeat_control::{FailoverReport, FencingOutcome, FencingReport, StoreState};
-use ringbeat_core::policy::desired::Moment;
+use ringbeat_policy::desired::Moment;
 
 use crate::cluster::{Cluster, POLL_INTERVAL};
 use crate::exit::Exit;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use ringbeat_admin::edits;
 use ringbeat_control::{MemberState, NodeBuild};
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::status::{NodeState, NodeStatus, Status};
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::status::{NodeState, NodeStatus, Status};
 use serde::Serialize;
 
 use crate::cluster::Cluster;

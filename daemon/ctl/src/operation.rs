@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringbeat_cluster::limits::STATE_TEXT_MAX;
 use ringbeat_control::Client;
 use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationReport, OperationState};
-use ringbeat_core::limits::STATE_TEXT_MAX;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::cluster::Cluster;

@@ -5,9 +5,9 @@ pub(crate) use ringbeat_admin::overview::{Overview, Row, count_on, mark_failing,
 #[cfg(test)]
 mod tests {
     use ringbeat_control::{FailoverPhase, FailoverReport};
-    use ringbeat_core::policy::desired::{Action, Desired};
-    use ringbeat_core::policy::scene::{beginning, settle};
-    use ringbeat_core::policy::status::{Failed, NodeState, Status};
+    use ringbeat_policy::desired::{Action, Desired};
+    use ringbeat_policy::scene::{beginning, settle};
+    use ringbeat_policy::status::{Failed, NodeState, Status};
 
     use super::*;
     use crate::render::{self, assert_golden};

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use ringbeat_admin::edits::properties::{self, Section};
 use ringbeat_admin::settings::Attribute;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 use serde::Serialize;
 use serde_json::{Value, json};
 

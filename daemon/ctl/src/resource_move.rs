@@ -10,9 +10,9 @@ use ringbeat_admin::outlook::Outlook;
 use ringbeat_admin::span::Span;
 use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationState};
 use ringbeat_control::{ClientError, code};
-use ringbeat_core::policy::desired::{Desired, OperationKind, OperationPhase, StoredOperation};
-use ringbeat_core::policy::score::Score;
-use ringbeat_core::policy::status::Status;
+use ringbeat_policy::desired::{Desired, OperationKind, OperationPhase, StoredOperation};
+use ringbeat_policy::score::Score;
+use ringbeat_policy::status::Status;
 
 use crate::cluster::Cluster;
 use crate::desired::aim::Aim;

@@ -9,7 +9,7 @@ use ringbeat_admin::outlook::{FINAL_DEMOTION, Outlook};
 use ringbeat_admin::span::Span;
 use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationReport, OperationState};
 use ringbeat_core::node::admin::plan_restart;
-use ringbeat_core::policy::desired::{OperationKind, OperationPhase, Role, StoredOperation};
+use ringbeat_policy::desired::{OperationKind, OperationPhase, Role, StoredOperation};
 use serde::Serialize;
 
 use crate::cluster::Cluster;

@@ -3,7 +3,7 @@
 use clap::Args;
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{FindingReport, InspectionReport, InstanceState};
-use ringbeat_core::policy::desired::Kind;
+use ringbeat_policy::desired::Kind;
 use serde::Serialize;
 
 use crate::cluster::Cluster;

@@ -18,10 +18,10 @@ use ringbeat_control::{
     FindingReport, InspectionReport, QuorumNode, QuorumReport, Request, Response, StateReport, StoreState,
     code, encode, parse_request,
 };
-use ringbeat_core::policy::desired::{Action, Desired, Resource};
-use ringbeat_core::policy::scene::{beginning, carry_out};
-use ringbeat_core::policy::status::{Failed, NodeState, Status};
-use ringbeat_core::policy::{plan, status};
+use ringbeat_policy::desired::{Action, Desired, Resource};
+use ringbeat_policy::scene::{beginning, carry_out};
+use ringbeat_policy::status::{Failed, NodeState, Status};
+use ringbeat_policy::{plan, status};
 use tempfile::TempDir;
 
 const STATE: &str = r#"

@@ -1,8 +1,8 @@
 //! Writes a cluster configuration as a person would: one table for each entry, with inline values.
 
+use ringbeat_cluster::limits::STATE_VALUE_MAX;
 use ringbeat_config::FileKind;
-use ringbeat_core::limits::STATE_VALUE_MAX;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 use crate::error::{ImportError, Location};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use ringbeat_config::Config;
-use ringbeat_core::policy::desired::{
+use ringbeat_policy::desired::{
     self, AttributeTest, Comparison, Condition, Desired, Group, Kind, Resource, Rule, Value,
 };
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::score::Score;
 
 use crate::cluster_text::{cluster_text, excess_length};
 use crate::error::{ImportError, Location};

@@ -5,7 +5,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use ringbeat_core::policy::desired::is_variable_name;
+use ringbeat_policy::desired::is_variable_name;
 
 /// The doubt about a value that has taken the rest of the file.
 pub(crate) const UNCLOSED_QUOTE: &str = "a quote is not closed";

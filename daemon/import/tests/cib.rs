@@ -6,11 +6,11 @@ mod plans;
 
 use std::fs;
 
-use ringbeat_core::policy::desired::{Action, Condition, Desired, Moment, Period, Role};
-use ringbeat_core::policy::status::{HardError, Instance, Migration, NodeState};
-use ringbeat_core::policy::{Score, plan};
 use ringbeat_import::cib::{Cib, CibOptions, DEPTH_MAX};
 use ringbeat_import::{Format, ImportError, InputFile};
+use ringbeat_policy::desired::{Action, Condition, Desired, Moment, Period, Role};
+use ringbeat_policy::status::{HardError, Instance, Migration, NodeState};
+use ringbeat_policy::{Score, plan};
 
 const SAMPLE: &str = include_str!("samples/cib.xml");
 const NOW: Moment = Moment(1_767_225_600);

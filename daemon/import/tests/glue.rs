@@ -6,9 +6,9 @@ use std::process::Command;
 
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::parameters::flaws;
-use ringbeat_core::policy::desired::{Desired, FenceDevice, Moment};
 use ringbeat_import::cib::{Cib, CibOptions};
 use ringbeat_import::{ClusterFacts, ImportError, InputFile, heartbeat};
+use ringbeat_policy::desired::{Desired, FenceDevice, Moment};
 
 const IPMI: &str = "ipaddr=bmc|userid=u|passwd=p";
 

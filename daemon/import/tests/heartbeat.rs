@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use ringbeat_config::Config;
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::scene;
 use ringbeat_import::{ClusterFacts, ImportError, Imported, InputFile, heartbeat};
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::scene;
 
 const HA_CF: &str = include_str!("samples/heartbeat/ha.cf");
 const RESOURCES: &str = include_str!("samples/heartbeat/haresources");

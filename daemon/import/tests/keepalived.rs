@@ -7,9 +7,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use ringbeat_config::Config;
-use ringbeat_core::policy::desired::{Desired, NotifyScript, NotifyState};
-use ringbeat_core::policy::{Status, scene};
 use ringbeat_import::{ClusterFacts, Format, ImportError, Imported, InputFile, keepalived};
+use ringbeat_policy::desired::{Desired, NotifyScript, NotifyState};
+use ringbeat_policy::{Status, scene};
 
 const PAIR: &str = include_str!("samples/keepalived/pair.conf");
 const SCRIPT: &str = "vrrp_script chk {\n script /bin/check\n}\n";

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use ringbeat_config::Config;
-use ringbeat_core::policy::desired::Moment;
 use ringbeat_import::NameResolver;
 use ringbeat_import::cib::{Cib, CibOptions};
 use ringbeat_import::corosync::{CorosyncConf, LocalHost};
+use ringbeat_policy::desired::Moment;
 
 const NAMELESS: &str = "nodelist {\nnode {\nnodeid: 1\nring0_addr: 192.0.2.1\n}\nnode {\nnodeid: 2\nring0_addr: 192.0.2.2\n}\n}\n";
 

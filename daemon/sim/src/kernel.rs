@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use ringbeat_cluster::detector::LinkTimes;
+use ringbeat_cluster::probing::ProbePolicy;
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::Drop;
 use ringbeat_common::event::Event;
@@ -16,9 +18,7 @@ use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::userspace;
 use ringbeat_common::view::View;
 use ringbeat_common::watch::{Credit, Survey, Watch, oldest_asked_ns, state};
-use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::node::supervisor::{self, Handover};
-use ringbeat_core::probing::ProbePolicy;
 
 use crate::splitmix::SplitMix;
 use crate::table::{ALL, Call, Functions, Gave, Progress, Table};

@@ -12,6 +12,7 @@ mod exemptions;
 mod invariants;
 mod kernel;
 mod known_seeds;
+mod mutations;
 mod node_rules;
 mod queue;
 mod runner;

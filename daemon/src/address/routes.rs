@@ -11,7 +11,7 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use ringbeat_core::node::floating::RoutingEntry;
-use ringbeat_core::policy::desired::{Route, RouteKind};
+use ringbeat_policy::desired::{Route, RouteKind};
 
 use super::rules::RuleList;
 use crate::netlink::{Netlink, NetlinkError};

@@ -6,7 +6,7 @@
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use ringbeat_core::policy::desired::{RouteKind, RoutingRule};
+use ringbeat_policy::desired::{RouteKind, RoutingRule};
 
 use super::routes::PROTOCOL;
 use crate::netlink::{Netlink, NetlinkError};

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use ringbeat_core::node::floating::scope;
-use ringbeat_core::policy::desired::is_link_local;
+use ringbeat_policy::desired::is_link_local;
 
 use super::promotion::remove_alone;
 use crate::netlink::{Found, Netlink, NetlinkError};

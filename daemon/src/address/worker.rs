@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ringbeat_core::node::floating::{Addition, Command, Placement, Presence, Removal, Report, Ticket, scope};
-use ringbeat_core::policy::desired::is_link_local;
 use ringbeat_mailbox::{Mailbox, Sender};
+use ringbeat_policy::desired::is_link_local;
 use tokio::io::unix::AsyncFd;
 
 use super::Job;

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
+use ringbeat_cluster::quorum::{Verdict, Why};
 use ringbeat_config::Config;
 use ringbeat_control::Request;
 use ringbeat_core::node::admin::RecoveryCause;
 use ringbeat_core::node::messages::ToController;
-use ringbeat_core::quorum::{Verdict, Why};
 use ringbeat_corosync::channel::{QuorumVerdict, ServerEnd, Update, UpdateSender};
 use ringbeat_corosync::{
     Command, CommandError, Engine, ListenError, Listeners, Server, ServerSetup, Statistics,

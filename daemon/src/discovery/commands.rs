@@ -1,7 +1,7 @@
 //! `ringbeat cluster confirm`, `add` and `remove`: the checks before a new list is persisted.
 
+use ringbeat_cluster::discovery::{Discovery, NodeList};
 use ringbeat_control::{ChangeStage, DiscoveryStep, QuorumReport};
-use ringbeat_core::discovery::{Discovery, NodeList};
 
 use super::worker::Worker;
 use crate::sys::clock::boot_ns;

@@ -1,6 +1,6 @@
 //! Runs a corosync.conf that lists no nodes: finds them, starts the daemon with them, and keeps the list.
 //!
-//! The rules are in `ringbeat_core::discovery`. Until the list is confirmed, the daemon has no quorum, and shuts down
+//! The rules are in `ringbeat_cluster::discovery`. Until the list is confirmed, the daemon has no quorum, and shuts down
 //! cleanly and executes itself again whenever the list changes. Later changes are reloads.
 
 mod commands;
@@ -16,9 +16,9 @@ use std::process::Command;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
+use ringbeat_cluster::discovery::{NodeList, NodeRecord};
 use ringbeat_config::Config;
 use ringbeat_control::{DiscoveryReport, DiscoveryStep, ErrorReply, QuorumReport, code};
-use ringbeat_core::discovery::{NodeList, NodeRecord};
 use ringbeat_import::corosync::{DiscoveredNode, DiscoveryRequest, LocalHost};
 use ringbeat_mailbox::Wake;
 use rustix::process::{Resource, getrlimit, setrlimit};

@@ -1,7 +1,7 @@
 //! What discovery tells administrators: the warnings of `status` and the log, and the table of `cluster nodes`.
 
+use ringbeat_cluster::discovery::{Discovery, NodeRecord};
 use ringbeat_control::{DiscoveredNodeReport, DiscoveryReport};
-use ringbeat_core::discovery::{Discovery, NodeRecord};
 
 use super::worker::Worker;
 use super::{PROVISIONAL, store};

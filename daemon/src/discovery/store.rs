@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ringbeat_core::discovery::{NodeList, NodeRecord};
+use ringbeat_cluster::discovery::{NodeList, NodeRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::{Exit, Refusal};

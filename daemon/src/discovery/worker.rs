@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringbeat_cluster::discovery::{Announcement, Discovery, DiscoveryKey, NodeList, NodeRecord};
 use ringbeat_config::KeyFiles;
-use ringbeat_core::discovery::{Announcement, Discovery, DiscoveryKey, NodeList, NodeRecord};
 use ringbeat_import::corosync::{CorosyncConf, DiscoveryRequest, LocalHost};
 use rustix::event::{PollFd, PollFlags, poll};
 use tokio::sync::Notify;

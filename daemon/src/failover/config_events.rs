@@ -1,9 +1,9 @@
 //! What the event stream needs to know about a committed cluster configuration.
 
 use ringbeat_adapters::events::config_change;
+use ringbeat_cluster::state::{Entry, Place};
 use ringbeat_control::Event;
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::state::{Entry, Place};
+use ringbeat_policy::desired::Desired;
 
 use crate::messages::MainMessage;
 use crate::state::version;

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use ringbeat_adapters::node::EngineOrder;
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::former_engine::TakeoverFiles;
+use ringbeat_cluster::state::{Change, Entry};
 use ringbeat_core::node::admin::migration::{EngineKind, EngineState, LocalStep, TakeoverStage};
-use ringbeat_core::policy::desired::{Desired, Migration, MigrationPhase, Notes};
-use ringbeat_core::state::{Change, Entry};
+use ringbeat_policy::desired::{Desired, Migration, MigrationPhase, Notes};
 
 use crate::messages::{FailoverDoor, FailoverMessage};
 use crate::sys::clock::wall_ns;

@@ -20,7 +20,7 @@ use ringbeat_adapters::node::{FailoverNode, NodeInput};
 use ringbeat_adapters::{legacy, members};
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, MeasureRequest, code};
 use ringbeat_core::failover::inspection::{Finding, MemberQuery, MemberRequest, Question, StartTest};
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use super::Host;
 use super::observer::EngineObserver;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use crate::messages::MainMessage;
 use crate::persist::StateFile;

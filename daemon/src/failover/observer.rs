@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringbeat_adapters::trial::Observation;
 use ringbeat_core::node::controller::place_of;
-use ringbeat_core::policy::desired::{Desired, Kind, Role};
+use ringbeat_policy::desired::{Desired, Kind, Role};
 use roxmltree::Document;
 
 use crate::messages::{FailoverDoor, FailoverMessage};

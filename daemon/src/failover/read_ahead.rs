@@ -10,9 +10,9 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::state::{Entry, Place};
+use ringbeat_cluster::state::{Entry, Place};
 use ringbeat_mailbox::{Mailbox, Sender, mailbox};
+use ringbeat_policy::desired::Desired;
 use rustix::thread::{Pid, gettid};
 
 use super::reading::{self, Reading};
@@ -92,8 +92,8 @@ fn work((entry, claim, reply): Job) {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::desired::Notes;
-    use ringbeat_core::state::Change;
+    use ringbeat_cluster::state::Change;
+    use ringbeat_policy::desired::Notes;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 pub(super) use ringbeat_adapters::node::Reading;
 use ringbeat_admin::stored::{self, in_part};
-use ringbeat_core::policy::desired::{Desired, Notes};
+use ringbeat_policy::desired::{Desired, Notes};
 
 use crate::protocol::unknown;
 
@@ -42,7 +42,7 @@ pub(super) fn parse(text: &str) -> Result<Desired, String> {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::desired::Kind;
+    use ringbeat_policy::desired::Kind;
 
     use super::*;
 

@@ -15,8 +15,8 @@ use ringbeat_core::failover::{Act, Key, Version};
 use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::controller::{AttributeRefusal, Controller};
 use ringbeat_core::node::restart::LeftResource;
-use ringbeat_core::policy::desired::{Desired, Kind, Resource, Value};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Desired, Kind, Resource, Value};
+use ringbeat_policy::plan::Task;
 
 use super::Homes;
 use super::starts::Starts;

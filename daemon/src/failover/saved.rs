@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ringbeat_cluster::state::{Place, StoreRole};
 use ringbeat_common::view::View;
 use ringbeat_core::node::restart::{CheckState, RestartState, RunningState};
 use ringbeat_core::node::state_files::RuntimeFile;
-use ringbeat_core::policy::desired::NotifyState;
-use ringbeat_core::state::{Place, StoreRole};
+use ringbeat_policy::desired::NotifyState;
 use serde::{Deserialize, Serialize};
 
 use crate::persist::StateFile;

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ringbeat_core::node::controller::{CheckResult, ClaimResult, ClaimRun};
-use ringbeat_core::policy::desired::{NotifyScript, NotifyState, STATE_PLACEHOLDER, Track};
 use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
+use ringbeat_policy::desired::{NotifyScript, NotifyState, STATE_PLACEHOLDER, Track};
 use tokio::sync::watch;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep_until};

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use ringbeat_core::failover::{Act, Ended, Key, StartNote};
 use ringbeat_core::node::state_files::RuntimeFile;
-use ringbeat_core::policy::desired::{Kind, Resource};
+use ringbeat_policy::desired::{Kind, Resource};
 use serde::{Deserialize, Serialize};
 
 use crate::persist::{BOOT_ID, StateFile};

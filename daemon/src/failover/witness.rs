@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use ringbeat_admin::stored;
-use ringbeat_core::policy::desired::{Desired, Notes};
-use ringbeat_core::state::Entry;
+use ringbeat_cluster::state::Entry;
+use ringbeat_policy::desired::{Desired, Notes};
 
 use super::reading::Reading;
 use crate::sys::clock::boot_ns;

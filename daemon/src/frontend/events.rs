@@ -11,7 +11,7 @@ use std::task::Poll;
 use jiff::Timestamp;
 use ringbeat_config::Config;
 use ringbeat_control::{EventLogReport, EventRecord, RESPONSE_BYTES_MAX};
-use ringbeat_core::policy::desired::Alert;
+use ringbeat_policy::desired::Alert;
 use tokio::sync::{broadcast, mpsc};
 
 use super::alerts::Alerts;

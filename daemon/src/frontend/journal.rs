@@ -1,7 +1,7 @@
 //! The main loop's end of the event stream. It numbers and logs each event; the [front end](crate::frontend::events) does the rest.
 
 use ringbeat_control::{EventRecord, Severity};
-use ringbeat_core::policy::desired::Alert;
+use ringbeat_policy::desired::Alert;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

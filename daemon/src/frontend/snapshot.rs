@@ -11,11 +11,11 @@ use ringbeat_adapters::report::FailoverSample;
 use ringbeat_admin::readiness::ReadinessCache;
 use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs};
 use ringbeat_admin::stored;
+use ringbeat_cluster::state::Place;
 use ringbeat_control::{
     ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
 };
-use ringbeat_core::policy::desired::{Desired, Notes};
-use ringbeat_core::state::Place;
+use ringbeat_policy::desired::{Desired, Notes};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ringbeat_core::policy::desired::is_link_local;
+use ringbeat_policy::desired::is_link_local;
 
 use super::interfaces::Interfaces;
 use crate::netlink::Netlink;

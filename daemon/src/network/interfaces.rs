@@ -11,7 +11,7 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::LinkMessage;
 use ringbeat_control::BondReport;
 use ringbeat_core::node::floating::{ClientInterface, scope};
-use ringbeat_core::policy::desired::is_link_local;
+use ringbeat_policy::desired::is_link_local;
 
 use super::interface::{Interface, parse};
 use crate::netlink::{Found, Netlink, NetlinkError};

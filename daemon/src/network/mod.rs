@@ -27,8 +27,8 @@ mod watcher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ringbeat_cluster::detector::LinkTimes;
 use ringbeat_config::Config;
-use ringbeat_core::detector::LinkTimes;
 use ringbeat_mailbox::{Sender, Wake};
 
 pub use self::accept_local::AcceptLocal;

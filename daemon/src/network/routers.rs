@@ -7,7 +7,7 @@ use netlink_packet_core::NLM_F_ACK;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use ringbeat_core::node::floating::CLIENT_NETWORKS_MAX;
-use ringbeat_core::policy::desired::is_link_local;
+use ringbeat_policy::desired::is_link_local;
 
 use super::interfaces::Interfaces;
 use super::sharing::UNROUTED;

@@ -9,7 +9,7 @@ use netlink_packet_core::NLM_F_ACK;
 use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use ringbeat_control::DatapathReason;
-use ringbeat_core::policy::desired::is_link_local;
+use ringbeat_policy::desired::is_link_local;
 
 use super::interface::Interface;
 use super::interfaces::Interfaces;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ringbeat_agents::metadata::Parameter;
-use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_policy::desired::{Desired, Kind};
 
 /// Stands for the resource's name in the defaults of an agent's parameters.
 pub(super) const INSTANCE: &str = "RESOURCE_ID";

@@ -16,7 +16,7 @@ use ringbeat_agents::describe_ocf_agent;
 use ringbeat_agents::metadata::Parameter;
 use ringbeat_config::Config;
 use ringbeat_control::text::printable;
-use ringbeat_core::policy::desired::{Desired, Notes};
+use ringbeat_policy::desired::{Desired, Notes};
 
 use super::claims::{self, Inventory, ManagedResource, Overlap, Subject};
 use super::{WarningList, cib};

@@ -11,7 +11,7 @@ use aya::maps::{HashMap, MapData, MapError};
 use ringbeat_common::limits::{DESIRED_FIRST_MAX, SERVICE_GATE};
 use ringbeat_common::maps::{AddressKey, Desired};
 use ringbeat_core::node::floating::scope;
-use ringbeat_core::policy::desired::is_link_local;
+use ringbeat_policy::desired::is_link_local;
 
 use super::gates::key_of;
 use super::pins::address_of;

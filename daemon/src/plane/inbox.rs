@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::os::fd::AsFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringbeat_cluster::membership::envelope::ENVELOPE_BYTES_MAX;
 use ringbeat_common::frame::{Frame, MAGIC};
-use ringbeat_core::membership::envelope::ENVELOPE_BYTES_MAX;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::table::{EVENTS_MAX, Outcome};

@@ -121,7 +121,7 @@ impl FrameKeys {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use ringbeat_core::handshake::{self, Handshake};
+    use ringbeat_cluster::handshake::{self, Handshake};
 
     use super::*;
 

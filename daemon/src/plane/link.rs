@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
+use ringbeat_cluster::detector::LinkTimes;
 use ringbeat_control::{BondReport, DatapathReason};
-use ringbeat_core::detector::LinkTimes;
 
 use super::{Mode, PlaneLink};
 use crate::sockets::{BoundInterface, LinkPath, LinkSockets};

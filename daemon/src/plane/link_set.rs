@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
-use ringbeat_core::detector::LinkTimes;
+use ringbeat_cluster::detector::LinkTimes;
 
 use super::link::SharedLink;
 use crate::sys::clock::{sleep_unless_changed, wake_sleepers};

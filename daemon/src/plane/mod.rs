@@ -42,12 +42,12 @@ use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
+use ringbeat_cluster::detector::LinkTimes;
 use ringbeat_common::drops::DROPS_MAX;
 use ringbeat_common::event::Event;
 use ringbeat_common::maps::{Counters, Desired, GateLog, Tick};
 use ringbeat_common::slot::Slot;
 use ringbeat_common::watch::Watch;
-use ringbeat_core::detector::LinkTimes;
 
 pub use gates::KernelGates;
 pub use kernel::KernelPlane;

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, TryLockError};
 
+use ringbeat_cluster::detector::LinkTimes;
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::probing::{HOLD_NS, ProbePolicy};
 use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind};
 use ringbeat_common::histogram::Histogram;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
 use ringbeat_common::maps::Counters;
 use ringbeat_common::pacing::BeatAlignment;
-use ringbeat_core::detector::LinkTimes;
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::probing::{HOLD_NS, ProbePolicy};
 
 use super::kernel::KernelPlane;
 use super::link::SharedLink;

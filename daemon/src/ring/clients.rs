@@ -4,7 +4,7 @@
 //! does not read has its messages kept up to [`WAITING_MAX`] and is let go then. One that sends more than the ring takes is not
 //! read from until it does.
 //!
-//! Deliberately not here: what groups are (`ringbeat_core::cpg`).
+//! Deliberately not here: what groups are (`ringbeat_cluster::cpg`).
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};

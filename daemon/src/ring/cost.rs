@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::slab::Slab;
+use ringbeat_cluster::srp::{Input, Output, Params, Ring};
 use ringbeat_common::view::View;
 use ringbeat_config::Cipher;
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::slab::Slab;
-use ringbeat_core::srp::{Input, Output, Params, Ring};
 
 use super::seal::{Opener, Sealer, Secret};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ringbeat_cluster::cpg::{self, Groups, Name};
 use ringbeat_common::view::View;
-use ringbeat_core::cpg::{self, Groups, Name};
 use ringbeat_corosync::channel::{Call, Delivery, GroupChange, GroupMessage, Outbound, RingEnd, Update};
 
 use crate::network::LinkPath;

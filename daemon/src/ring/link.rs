@@ -6,7 +6,7 @@
 //!
 //! Where a multicast group is configured, what goes to several goes to that once; who does not get it gets a frame of its own.
 //!
-//! Deliberately not here: which link a message takes (`links`), and how long a frame a path carries (`ringbeat_core::path`).
+//! Deliberately not here: which link a message takes (`links`), and how long a frame a path carries (`ringbeat_cluster::path`).
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -14,12 +14,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use bytes::BytesMut;
 use quinn_udp::{BATCH_SIZE, RecvMeta, UdpSockRef, UdpSocketState};
+use ringbeat_cluster::limits::PATH_FLOOR;
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::path::{self, Group, PART_HEAD, Parts, Path, Probe, Purpose};
+use ringbeat_cluster::slab::Slab;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_control::RingLink;
-use ringbeat_core::limits::PATH_FLOOR;
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::path::{self, Group, PART_HEAD, Parts, Path, Probe, Purpose};
-use ringbeat_core::slab::Slab;
 use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockAddr, Socket, Type};
 
 use super::seal::{OVERHEAD, Sealer};

@@ -4,7 +4,7 @@
 //! that a ring does not turn. It has a thread of its own, so heartbeats, views and the lease wait neither for a message nor
 //! for a program, however many there are.
 //!
-//! Deliberately not here: the protocol (`ringbeat_core::srp`) and the groups (`ringbeat_core::cpg`).
+//! Deliberately not here: the protocol (`ringbeat_cluster::srp`) and the groups (`ringbeat_cluster::cpg`).
 
 mod clients;
 #[cfg(test)]
@@ -23,12 +23,12 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use bytes::BytesMut;
+use ringbeat_cluster::limits::PATH_FLOOR;
+use ringbeat_cluster::srp::Params;
 use ringbeat_config::{Cipher, Config, Totem};
 use ringbeat_control::{RingReport, RingState};
-use ringbeat_core::limits::PATH_FLOOR;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::replication::Replication;
-use ringbeat_core::srp::Params;
 use ringbeat_corosync::channel::{ServerEnd, UpdateSender};
 use ringbeat_mailbox::Sender;
 use ringbeat_store::StoreError;
@@ -96,9 +96,9 @@ pub struct Spec<'a> {
     /// Epochs up to here were reserved by daemons before this one.
     pub ceiling: u64,
     /// The store's role before a graceful restart.
-    pub resumed: ringbeat_core::state::StoreRole,
+    pub resumed: ringbeat_cluster::state::StoreRole,
     /// After a graceful restart: the last version that was known to be committed.
-    pub committed: Option<ringbeat_core::state::Place>,
+    pub committed: Option<ringbeat_cluster::state::Place>,
     /// The main loop.
     pub main: Sender<MainMessage>,
     /// Who hears what is failover's.

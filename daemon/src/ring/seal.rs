@@ -13,7 +13,7 @@
 //! The cluster id names the key that all this follows from. While a cluster changes from one to the next, frames of both are
 //! opened. Session and numbers go on under the next key, so each number counts once, whichever key it comes with.
 //!
-//! Deliberately not here: which life is accepted (the handshake's), and what is inside (`ringbeat_core::srp`).
+//! Deliberately not here: which life is accepted (the handshake's), and what is inside (`ringbeat_cluster::srp`).
 
 use std::fmt::{self, Debug};
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ringbeat_cluster::limits::STATE_HISTORY_BYTES_OF_WITNESS;
+use ringbeat_cluster::membership::electorate::Electorate;
+use ringbeat_cluster::state::{self, Change, Outcome, Record};
 use ringbeat_config::Config;
-use ringbeat_core::limits::STATE_HISTORY_BYTES_OF_WITNESS;
-use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::node::replication::Replication;
 use ringbeat_core::node::state_files::{DurableFile, WITNESS_STORE_BYTES};
-use ringbeat_core::state::{self, Change, Outcome, Record};
 use ringbeat_mailbox::Wake;
 use ringbeat_store::Store;
 use tokio::sync::oneshot;

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ringbeat_client::wire::{self, Answer, Code, Request, kind};
+use ringbeat_cluster::cpg::{self, Member, Name};
+use ringbeat_cluster::path;
+use ringbeat_cluster::srp::{self, Params};
 use ringbeat_config::Cipher;
 use ringbeat_control::{RingReport, RingState};
-use ringbeat_core::cpg::{self, Member, Name};
 use ringbeat_core::node::messages::{ToController, ToSupervisor};
 use ringbeat_core::node::replication::{Output, Replication};
-use ringbeat_core::path;
-use ringbeat_core::srp::{self, Params};
 use ringbeat_corosync::channel::Update;
 use ringbeat_mailbox::Sender;
 use rustix::event::{PollFd, PollFlags, poll};

@@ -1,8 +1,8 @@
 //! Applies `clock_drift_percent`, and withdraws it if a peer's clock contradicts it.
 
+use ringbeat_cluster::drift::DriftCheck;
 use ringbeat_common::lease::{DRIFT_MAX_PERCENT, set_drift};
 use ringbeat_config::Config;
-use ringbeat_core::drift::DriftCheck;
 
 use super::KernelPort;
 

@@ -2,12 +2,12 @@
 
 use ringbeat_adapters::events::EventNames;
 use ringbeat_adapters::scripts::ScriptNotice;
+use ringbeat_cluster::detector::{Detector, LinkTimes};
+use ringbeat_cluster::told::Told;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::{Event, EventRecord, ScriptEvent, ViewReport};
-use ringbeat_core::detector::{Detector, LinkTimes};
 use ringbeat_core::failover;
-use ringbeat_core::told::Told;
 
 use crate::frontend::journal::Journal;
 use crate::plane::PlaneLink;

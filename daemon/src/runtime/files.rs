@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
+use ringbeat_cluster::detector;
+use ringbeat_cluster::handshake;
+use ringbeat_cluster::limits::CONFIRM_WAIT_NS;
+use ringbeat_cluster::membership::joint::Outgoing;
+use ringbeat_cluster::membership::{self, NodeConfig, ResourceConfig, Timing, ViewTerms};
 use ringbeat_common::limits::LINKS_MAX;
 use ringbeat_config::{Config, Totem};
-use ringbeat_core::limits::CONFIRM_WAIT_NS;
-use ringbeat_core::membership::joint::Outgoing;
-use ringbeat_core::membership::{self, NodeConfig, ResourceConfig, Timing, ViewTerms};
 use ringbeat_core::node::supervisor::{self, PreviousConfig, WatchdogConfig};
-use ringbeat_core::{detector, handshake};
 
 use super::NodeInfo;
 use crate::agreed::{config_id, digest_of};

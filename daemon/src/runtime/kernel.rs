@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use ringbeat_cluster::detector::LinkTimes;
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::event::Event;
 use ringbeat_common::frame::flags::RELEASED;
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, cell};
 use ringbeat_common::watch::state;
-use ringbeat_core::detector::LinkTimes;
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::supervisor::Kernel;
 
 use super::address_table::AddressTable;

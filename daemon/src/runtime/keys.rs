@@ -1,11 +1,11 @@
 //! The keys in force, changed while everything runs, and what is told of them.
 //!
 //! Deliberately not here: the files, which the command changes and the control socket's thread reads, and whom a change
-//! would part (`ringbeat_core::keyring`).
+//! would part (`ringbeat_cluster::keyring`).
 
+use ringbeat_cluster::keyring::{Held, Step};
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_control::{ErrorReply, Event, KeyStep, KeysReport, NodeKeys, code};
-use ringbeat_core::keyring::{Held, Step};
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::mutation::Mutation;
 
 use super::Runtime;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::membership::envelope::{Post, PostOffice, Refused};
+use ringbeat_cluster::protocol::Versions;
 use ringbeat_common::frame::{Frame, Kind, MAGIC, VERSION};
 use ringbeat_config::Config;
 use ringbeat_control::{DatapathHook, DatapathReport, Event};
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::membership::envelope::{Post, PostOffice, Refused};
 use ringbeat_core::node::supervisor::{Input, Supervisor};
-use ringbeat_core::protocol::Versions;
 
 use super::events::{EventWriter, record};
 use super::kernel::KernelPort;

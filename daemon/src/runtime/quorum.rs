@@ -1,16 +1,16 @@
 //! What the rule of quorum says, told: to the journal, to the disk, and to who asks.
 //!
-//! Deliberately not here: the rule (`ringbeat_core::quorum`), and what is done without a quorum: membership gives
+//! Deliberately not here: the rule (`ringbeat_cluster::quorum`), and what is done without a quorum: membership gives
 //! nobody anything then.
 
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::membership::joint::{Stage, Underway};
+use ringbeat_cluster::membership::{self, Output};
+use ringbeat_cluster::quorum::{Quorum, Takeover};
 use ringbeat_control::{
     ChangeStage, ErrorReply, Event, QuorumChange, QuorumNode, QuorumReport, TakeoverRule, code,
 };
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::membership::joint::{Stage, Underway};
-use ringbeat_core::membership::{self, Output};
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::quorum::{Quorum, Takeover};
 use ringbeat_import::corosync::SAVED_FILE;
 
 use super::Runtime;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringbeat_core::membership::RecoveryMark;
+use ringbeat_cluster::membership::RecoveryMark;
 
 use crate::persist::StateFile;
 use crate::reserve::Reserve;

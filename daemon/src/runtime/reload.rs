@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_config::{Config, Service};
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::version_to_adopt;
 use ringbeat_core::node::floating::Input;
 use ringbeat_core::node::reload::{NodeSettings, RunningNode};

@@ -7,6 +7,9 @@ use ringbeat_adapters::link_watch::edge_state;
 use ringbeat_adapters::operations;
 use ringbeat_admin::readiness::MembershipFacts;
 use ringbeat_admin::snapshot::NodeSample;
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::protocol::Versions;
+use ringbeat_cluster::quorum::Takeover;
 use ringbeat_common::drops::Drop;
 use ringbeat_common::limits::STALL_TOLD_US;
 use ringbeat_common::slot::Slot;
@@ -17,10 +20,7 @@ use ringbeat_control::{
     LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, PeerStanding, QuorumChange, Request,
     RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
 };
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::{RestartObstacle, change_progress};
-use ringbeat_core::protocol::Versions;
-use ringbeat_core::quorum::Takeover;
 
 use super::Runtime;
 use crate::address::wire::mac_text;

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ringbeat_admin::{replacement, validate};
+use ringbeat_cluster::limits::STATE_VALUE_MAX;
 use ringbeat_config::Config;
 use ringbeat_control::text::printable;
 use ringbeat_control::{ErrorReply, MESSAGE_BYTES_MAX, code};
-use ringbeat_core::limits::STATE_VALUE_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 

@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
-use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::state::{Entry, Place, Record};
+use ringbeat_cluster::membership::electorate::Electorate;
+use ringbeat_cluster::state::{Entry, Place, Record};
 
 use crate::error::StoreError;
 use crate::space::FileSpace;
@@ -290,8 +290,8 @@ fn unmark(mut bytes: Bytes) -> Option<Record> {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_cluster::state::{Change, Origin};
     use ringbeat_common::view::View;
-    use ringbeat_core::state::{Change, Origin};
 
     use super::*;
 

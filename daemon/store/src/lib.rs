@@ -1,4 +1,4 @@
-//! The cluster's state on this node's disk: what [`ringbeat_core::state::Replica`] wants stored, durable before
+//! The cluster's state on this node's disk: what [`ringbeat_cluster::state::Replica`] wants stored, durable before
 //! anybody is told so.
 //!
 //! A thread of its own writes, so nobody waits for the disk. What cannot be written is tried again until it is: the
@@ -21,8 +21,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use ringbeat_cluster::state::Record;
 use ringbeat_core::node::state_files::DurableFile;
-use ringbeat_core::state::Record;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, RecvTimeoutError, Sender, mailbox};
 
 pub use self::error::StoreError;

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use ringbeat_cluster::limits::{STATE_HISTORY_MAX, STATE_VALUE_MAX};
+use ringbeat_cluster::state::{Change, Entry, Origin, Place, Record};
 use ringbeat_common::view::View;
-use ringbeat_core::limits::{STATE_HISTORY_MAX, STATE_VALUE_MAX};
 use ringbeat_core::node::state_files::{DurableFile, WITNESS_STORE_BYTES};
-use ringbeat_core::state::{Change, Entry, Origin, Place, Record};
 use ringbeat_store::{Store, StoreError};
 
 /// The most time for anything.

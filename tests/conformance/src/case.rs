@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use ringbeat_core::policy::desired::Moment;
-use ringbeat_core::policy::scene::apply;
-use ringbeat_core::policy::status::NodeState;
-use ringbeat_core::policy::{Plan, Status, Task, plan};
 use ringbeat_import::cib::{Cib, CibOptions, UNSUPPORTED};
 use ringbeat_import::{InputFile, cluster_text};
+use ringbeat_policy::desired::Moment;
+use ringbeat_policy::scene::apply;
+use ringbeat_policy::status::NodeState;
+use ringbeat_policy::{Plan, Status, Task, plan};
 use serde::Serialize;
 use tempfile::TempDir;
 

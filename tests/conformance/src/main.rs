@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use ringbeat_core::policy::desired::Moment;
+use ringbeat_policy::desired::Moment;
 use serde::Deserialize;
 
 use crate::case::Case;

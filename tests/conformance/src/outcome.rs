@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ringbeat_core::policy::desired::{Desired, Role};
-use ringbeat_core::policy::status::NodeState;
-use ringbeat_core::policy::{Plan, Status, Task};
+use ringbeat_policy::desired::{Desired, Role};
+use ringbeat_policy::status::NodeState;
+use ringbeat_policy::{Plan, Status, Task};
 
 /// Facts such as `db on n1 promoted` and `fence n2`.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -54,7 +54,7 @@ pub(crate) fn parse(text: &str, cib: &Cib) -> Result<Outcome> {
             let numbered = id.rsplit_once(':').filter(|(base, _)| cib.names.contains_key(*base));
             let (resource, number) =
                 numbered.map_or((name(id), None), |(base, it)| (name(base), it.parse().ok()));
-            let number = number.filter(|_| ringbeat_core::policy::scene::is_unique(&cib.desired, &resource));
+            let number = number.filter(|_| ringbeat_policy::scene::is_unique(&cib.desired, &resource));
             let words: Vec<&str> = state.split('(').next().unwrap_or_default().split_whitespace().collect();
             let nodes = match bracketed(state) {
                 Some(nodes) => nodes.split_whitespace().collect(),
@@ -84,8 +84,8 @@ fn bracketed(text: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::desired::Moment;
     use ringbeat_import::cib::CibOptions;
+    use ringbeat_policy::desired::Moment;
 
     use super::*;
 

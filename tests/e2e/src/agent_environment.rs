@@ -1,8 +1,8 @@
 //! What an OCF agent finds on a node whose host name is not its node name, with the runtime directory closed to other users.
 
 use anyhow::{Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{LabSpec, bench::failover::services::apply};
+use ringbeat_policy::desired::Role;
 
 use crate::{
     Ctx, PACKAGES, TIMEOUT, Test,

@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, fs};
 
 use anyhow::{Result, ensure};
 use ringbeat_control::FailoverPhase;
-use ringbeat_core::policy::status::Instance;
 use ringbeat_lab::{LabSpec, Node, bench::failover::services::apply};
+use ringbeat_policy::status::Instance;
 
 use crate::{
     ALL, Broken, Ctx, Test,

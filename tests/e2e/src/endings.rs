@@ -12,13 +12,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{
     Cut, Lab, LabSpec, ProcessState,
     bench::{failover::services::apply, prober::Prober},
     boottime_ns,
     web::{ADDRESS, shop},
 };
+use ringbeat_policy::desired::Role;
 
 use crate::{
     ALL, Broken, Ctx, PACKAGES, Test,

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ringbeat_control::FencingOutcome;
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Cut, Lab, LabSpec, StartOptions, bench::failover::services::apply};
+use ringbeat_policy::desired::Role;
 
 use crate::{
     ALL, Broken, Ctx, Test,

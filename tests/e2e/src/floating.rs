@@ -10,10 +10,10 @@ use std::{
 
 use anyhow::{Result, ensure};
 use ringbeat_control::Client;
-use ringbeat_core::policy::desired::NODE_ADDRESSES_MAX;
 use ringbeat_lab::{
     Lab, LabSpec, Node, PacketSocket, ProcessState, StartOptions, bench::failover::services::apply,
 };
+use ringbeat_policy::desired::NODE_ADDRESSES_MAX;
 use ringbeatd::address::wire::{arp_claim, neighbour_claim};
 
 use crate::{

@@ -6,7 +6,6 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{
     Cut, Lab, LabSpec,
     bench::{
@@ -18,6 +17,7 @@ use ringbeat_lab::{
     },
     boottime_ns, web,
 };
+use ringbeat_policy::desired::Role;
 
 use crate::{
     ALL, Broken, Ctx, PACKAGES, PACKAGES_ALONE, Test,

@@ -5,8 +5,8 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Lab, LabSpec, ProcessState, StartOptions, bench::failover::services::apply};
+use ringbeat_policy::desired::Role;
 
 use crate::{
     ALL, Broken, Ctx, Test,

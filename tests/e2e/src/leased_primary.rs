@@ -8,13 +8,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{
     Cut, Lab, LabSpec, ProcessState, StartOptions,
     bench::failover::services::apply,
     lab::program,
     web::{PORT, PROCESS},
 };
+use ringbeat_policy::desired::Role;
 
 use crate::{
     Broken, Ctx, PACKAGES, Test,

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{LabSpec, StartOptions, bench::failover::services::apply};
+use ringbeat_policy::desired::Role;
 
 use crate::{
     ALL, Ctx, Test,

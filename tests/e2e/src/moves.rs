@@ -10,7 +10,6 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::FailoverPhase;
-use ringbeat_core::policy::desired::{Action, Role};
 use ringbeat_lab::{
     Cut, Lab, LabSpec, Node, StartOptions,
     bench::{failover::services::apply, prober::Prober},
@@ -18,6 +17,7 @@ use ringbeat_lab::{
     sys::clock::WallClock,
     web::{ADDRESS, shop},
 };
+use ringbeat_policy::desired::{Action, Role};
 
 use crate::{
     ALL, Broken, Ctx, GUEST, Test,

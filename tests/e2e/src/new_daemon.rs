@@ -1,8 +1,8 @@
 //! A daemon that has just started looks after its node, although no majority can confirm its configuration.
 
 use anyhow::{Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Cut, Lab, LabSpec, bench::failover::services::apply};
+use ringbeat_policy::desired::Role;
 use rustix::process::Signal;
 
 use crate::{

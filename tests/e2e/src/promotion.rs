@@ -6,8 +6,8 @@ use std::{fmt::Write as _, thread, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::FailoverPhase;
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{LabSpec, StartOptions, bench::failover::services::apply};
+use ringbeat_policy::desired::Role;
 
 use crate::{
     Broken, Ctx, PACKAGES, Test,

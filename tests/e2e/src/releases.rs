@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_cluster::protocol::Versions;
 use ringbeat_control::{FailoverPhase, StoreState};
-use ringbeat_core::protocol::Versions;
 use ringbeat_lab::{
     Lab, Node, StartOptions,
     bench::{failover::services::apply, prober::Prober},

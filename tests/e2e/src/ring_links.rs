@@ -7,8 +7,8 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_client::Client;
+use ringbeat_cluster::limits::PATH_BASE;
 use ringbeat_control::RingLink;
-use ringbeat_core::limits::PATH_BASE;
 use ringbeat_lab::{Cut, Lab, LabSpec, Node, StartOptions};
 
 use crate::{

@@ -7,8 +7,8 @@ use std::{collections::BTreeSet, fs};
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::{Client, FailoverPhase, FencingOutcome};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::failover::services::apply};
+use ringbeat_policy::desired::Role;
 use rustix::process::Signal;
 
 use crate::{

@@ -7,8 +7,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Cut, Lab, LabSpec, ProcessState, bench::failover::services::apply};
+use ringbeat_policy::desired::Role;
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
 use crate::{

@@ -4,8 +4,8 @@
 //! file; those are in `pins`.
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Lab, LabSpec, StartOptions, bench::failover::services::apply, web::shop};
+use ringbeat_policy::desired::Role;
 
 use crate::{
     Broken, Ctx, PACKAGES, Test,

@@ -8,12 +8,12 @@ use std::fs;
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_common::frame::{FRAME_BYTES, Kind};
 use ringbeat_control::EdgeState;
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{
     Cut, Lab, LabSpec, Node, PacketSocket, ProcessState, StartOptions,
     bench::{failover::services::apply, prober::checksum},
     web::{PROCESS, ask, shop},
 };
+use ringbeat_policy::desired::Role;
 
 use crate::{
     Broken, Ctx, PACKAGES, PACKAGES_ALONE, Test,

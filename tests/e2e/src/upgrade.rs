@@ -6,8 +6,8 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_cluster::protocol::Versions;
 use ringbeat_control::RingState;
-use ringbeat_core::protocol::Versions;
 use ringbeat_lab::{
     Lab, LabSpec, Node, StartOptions,
     bench::{failover::services::apply, prober::Prober},

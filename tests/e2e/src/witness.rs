@@ -11,14 +11,14 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::StoreState;
-use ringbeat_core::policy::{
-    desired::RESOURCES_MAX,
-    status::{NodeState, NodeStatus},
-};
 use ringbeat_lab::{
     Lab, LabSpec, Node, ProcessState, StartOptions,
     bench::{failover::services::apply, state},
     lab::program,
+};
+use ringbeat_policy::{
+    desired::RESOURCES_MAX,
+    status::{NodeState, NodeStatus},
 };
 
 use crate::{

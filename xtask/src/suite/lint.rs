@@ -9,6 +9,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
+use super::moved;
 use super::report::Tally;
 use crate::process::{self, Workspace};
 use crate::{bpf, links, sources, tidy};
@@ -40,9 +41,7 @@ fn new_files(workspace: &Workspace) -> Result<BTreeSet<String>> {
     let listing =
         process::output_of(workspace.program("git").args(["ls-tree", "-r", "--name-only", FIRST_RELEASE]));
     let listing = listing.unwrap_or_default();
-    // The end-to-end tests were part of the lab then.
-    let old: BTreeSet<String> =
-        listing.lines().map(|path| path.replace("tests/lab/src/e2e/", "tests/e2e/src/")).collect();
+    let old: BTreeSet<String> = listing.lines().map(moved::present_path).collect();
     let paths = sources::list(workspace)?.into_iter().map(|source| source.path);
     Ok(paths.filter(|path| path.ends_with(".rs") && !old.contains(path.as_str())).collect())
 }

@@ -7,6 +7,7 @@ mod budget;
 mod commit_seeds;
 mod full;
 mod lint;
+mod moved;
 mod phases;
 mod report;
 mod unit;

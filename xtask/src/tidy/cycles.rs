@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lexer;
 use crate::sources::{Finding, Source};
 
-const ROOTS: [&str; 2] = ["daemon/src/", "daemon/core/src/"];
+const ROOTS: [&str; 3] = ["daemon/src/", "daemon/cluster/src/", "daemon/core/src/"];
 
 /// Names the modules that are part of a cycle, if there are any.
 pub(super) fn check(files: &[Source]) -> Option<Finding> {

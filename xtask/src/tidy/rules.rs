@@ -176,7 +176,10 @@ fn unsafe_in_its_rooms(source: &Source, halves: &Halves) -> Vec<Finding> {
 
 /// The core replays: the same inputs give the same outputs, on any machine, at any time.
 fn pure_core(source: &Source, halves: &Halves) -> Vec<Finding> {
-    if !source.path.starts_with("daemon/core/src/") {
+    if !["daemon/cluster/src/", "daemon/policy/src/", "daemon/core/src/"]
+        .iter()
+        .any(|root| source.path.starts_with(root))
+    {
         return Vec::new();
     }
     let message = |name: &str, instead: &str| format!("the core must not name `{name}`: {instead}");

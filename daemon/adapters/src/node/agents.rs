@@ -10,8 +10,8 @@ use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::controller::{
     ActionResult, AttributeRefusal, ControllerInput, DeviceOrder, FenceMethod,
 };
-use ringbeat_core::policy::desired::{Fence, Resource};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Fence, Resource};
+use ringbeat_policy::plan::Task;
 
 use super::{FailoverNode, JobOwner, NodeOutput};
 use crate::members::reload_order;

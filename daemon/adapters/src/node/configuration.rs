@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use ringbeat_admin::stored;
+use ringbeat_cluster::state::{Change, Entry, History, OWN_AUTHOR};
 use ringbeat_core::failover::Version;
 use ringbeat_core::node::controller::{ControllerInput, Proposal};
 use ringbeat_core::node::restart::LoadedConfiguration;
-use ringbeat_core::policy::desired::{Desired, Notes};
-use ringbeat_core::state::{Change, Entry, History, OWN_AUTHOR};
+use ringbeat_policy::desired::{Desired, Notes};
 
 use super::{FailoverNode, NodeOutput};
 

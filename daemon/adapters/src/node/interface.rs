@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_agents::{Order, Report};
+use ringbeat_cluster::state::{Change, Entry, StoreCondition};
 use ringbeat_control::{Event, MeasureRequest};
 use ringbeat_core::failover::inspection::{Finding, MemberQuery, Question, StartTest};
 use ringbeat_core::failover::{Act, Ended, Key, StoredReport, Told, Version};
@@ -13,8 +14,7 @@ use ringbeat_core::node::admin::migration::{EngineState, LocalStep};
 use ringbeat_core::node::controller::{AttributeRefusal, CheckResult, ClaimResult, ClaimRun};
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::restart::RunningState;
-use ringbeat_core::policy::desired::{Desired, MigrationPhase, NotifyScript, NotifyState, Track};
-use ringbeat_core::state::{Change, Entry, StoreCondition};
+use ringbeat_policy::desired::{Desired, MigrationPhase, NotifyScript, NotifyState, Track};
 
 use super::EngineOrder;
 use crate::health::Obstacles;

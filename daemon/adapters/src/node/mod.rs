@@ -12,6 +12,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringbeat_cluster::state::Entry;
 use ringbeat_control::{Event, NodeBuild};
 use ringbeat_core::failover::Ended;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
@@ -19,7 +20,6 @@ use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::{Check, ClaimEvent, Config, Controller, ControllerInput, Output};
 use ringbeat_core::node::messages::{ToController, ToReplication};
 use ringbeat_core::node::restart::RestartState;
-use ringbeat_core::state::Entry;
 
 pub use self::configuration::{Reading, StoredHistory};
 pub use self::interface::{NodeInput, NodeOutput};

@@ -1,11 +1,11 @@
 //! Questions that all members answer: validations, reloads and queries.
 
 use ringbeat_agents::Action;
+use ringbeat_cluster::protocol;
 use ringbeat_core::failover::inspection::{Finding, Input, MemberQuery, MemberRequest, Output, Question};
 use ringbeat_core::node::admin::ReloadResults;
 use ringbeat_core::node::controller::ControllerInput;
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::protocol;
+use ringbeat_policy::desired::Desired;
 
 use super::{FailoverNode, JobOwner, NodeOutput};
 use crate::{legacy, members};

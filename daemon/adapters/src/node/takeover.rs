@@ -9,7 +9,7 @@ use ringbeat_core::failover::inspection::{Finding, Question, TakeoverQuery};
 use ringbeat_core::failover::{Ended, Input, Key};
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::migration::{EngineKind, EngineState, LocalStep, TakeoverWatch, WatchAction};
-use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_policy::desired::{Desired, Kind};
 
 use super::{FailoverNode, JobOwner, NodeOutput};
 use crate::fencing_test::FencingTest;

@@ -1,6 +1,6 @@
 //! The check `databases`: agents whose failover can lose acknowledged writes.
 
-use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_policy::desired::{Desired, Kind};
 
 use super::{Finding, Health};
 

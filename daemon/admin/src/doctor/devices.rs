@@ -1,7 +1,7 @@
 //! The `doctor` check of fence devices: what their periodic tests have found.
 
 use ringbeat_control::FenceDeviceReport;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use super::{Finding, Health};
 

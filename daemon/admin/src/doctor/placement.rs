@@ -1,6 +1,6 @@
 //! Checks for constraints that were meant to be temporary.
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use super::{Finding, Health};
 use crate::marks::{BAN, MOVE};

@@ -1,7 +1,7 @@
 //! The readiness table, and the failures that no check would notice.
 
 use ringbeat_control::ClusterSnapshot;
-use ringbeat_core::policy::desired::Moment;
+use ringbeat_policy::desired::Moment;
 
 use super::{Finding, Health};
 use crate::outlook::short_list;

@@ -1,8 +1,8 @@
 //! The checks of the two configurations: whether quorum and fencing prevent split brain.
 
 use ringbeat_config::Config;
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
 
 use super::{Finding, Health};
 use crate::edits::effective;

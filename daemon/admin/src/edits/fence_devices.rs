@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 use toml_edit::{Array, InlineTable};
 
 use crate::draft::{Draft, set, unset};

@@ -1,6 +1,6 @@
 //! Edits of a group's members.
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 use toml_edit::{Array, Item};
 
 use crate::draft::Draft;

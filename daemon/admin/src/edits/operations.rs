@@ -1,6 +1,6 @@
 //! Changes the operations of an existing resource.
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 use toml_edit::{Array, Item, TableLike, Value};
 
 use super::owner;

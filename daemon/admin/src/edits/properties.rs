@@ -1,7 +1,7 @@
 //! Edits of cluster properties and resource defaults.
 
 use ringbeat_config::lenient::{field_named, fields_of};
-use ringbeat_core::policy::desired::{Meta, Properties};
+use ringbeat_policy::desired::{Meta, Properties};
 use toml_edit::{Array, Value};
 
 use crate::draft::Draft;

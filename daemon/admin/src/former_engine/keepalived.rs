@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ringbeat_core::policy::desired::{Desired, Kind, Resource, Route, RoutingRule, Value};
-use ringbeat_core::policy::scene::is_cloned;
+use ringbeat_policy::desired::{Desired, Kind, Resource, Route, RoutingRule, Value};
+use ringbeat_policy::scene::is_cloned;
 
 use crate::shell::quoted;
 

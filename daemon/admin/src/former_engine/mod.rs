@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use ringbeat_core::node::admin::migration::{EngineKind, LocalStep, TakeoverStage};
 use ringbeat_core::node::state_files::RuntimeFile;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 pub use self::query::TakeoverAnswer;
 use crate::shell::quoted;

@@ -1,6 +1,6 @@
 //! The scripts for Pacemaker. It stops and starts in maintenance mode, which leaves its resources running.
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 pub(super) const UNITS: &str = "pacemaker corosync corosync-qdevice corosync-notifyd";
 pub(super) const RUNS: &str = "systemctl is-active --quiet pacemaker && command -v cibadmin >/dev/null";

@@ -1,7 +1,7 @@
 //! What the members tell `cluster takeover`.
 
 use ringbeat_core::node::admin::migration::TakeoverStage;
-use ringbeat_core::policy::desired::MigrationPhase;
+use ringbeat_policy::desired::MigrationPhase;
 use serde::{Deserialize, Serialize};
 
 /// One member's answer.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ringbeat_control::LossForecast;
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Moment};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, Moment};
 
 use super::{Forecaster, MembershipFacts, StandbyFacts};
 

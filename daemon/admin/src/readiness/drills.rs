@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_control::{DrillRecord, LossForecast, LossOutcome};
-use ringbeat_core::policy::desired::{Desired, Kind, NotifyState, OperationKind, OperationPhase};
+use ringbeat_policy::desired::{Desired, Kind, NotifyState, OperationKind, OperationPhase};
 
 use crate::outlook::short_list;
 use crate::resource_index::ResourceIndex;

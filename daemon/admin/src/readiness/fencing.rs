@@ -1,7 +1,7 @@
 //! Whether a lost node could be fenced.
 
 use ringbeat_core::failover::watchdog_wait_ms;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use super::StandbyFacts;
 

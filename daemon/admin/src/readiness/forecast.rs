@@ -4,10 +4,10 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::{LossEffect, LossForecast, LossOutcome};
-use ringbeat_core::policy::desired::{Desired, Fence, PlacementStrategy, Role};
-use ringbeat_core::policy::scene::beginning;
-use ringbeat_core::policy::status::{Instance, NodeState};
-use ringbeat_core::policy::{Status, exclusions, plan};
+use ringbeat_policy::desired::{Desired, Fence, PlacementStrategy, Role};
+use ringbeat_policy::scene::beginning;
+use ringbeat_policy::status::{Instance, NodeState};
+use ringbeat_policy::{Status, exclusions, plan};
 
 use super::rehearsal::{Rehearsal, StepTime};
 use super::{MembershipFacts, QuorumAfterLoss, StandbyFacts};

@@ -15,9 +15,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_cluster::membership::Membership;
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_control::{FenceDeviceReport, ServiceRestarts};
-use ringbeat_core::membership::Membership;
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::migration::EngineState;
 
 pub use self::cache::ReadinessCache;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::policy::desired::{Desired, Resource};
-use ringbeat_core::policy::scene::apply;
-use ringbeat_core::policy::status::{HardError, NodeState};
-use ringbeat_core::policy::{Plan, Score, Status, Step, Task, plan};
+use ringbeat_policy::desired::{Desired, Resource};
+use ringbeat_policy::scene::apply;
+use ringbeat_policy::status::{HardError, NodeState};
+use ringbeat_policy::{Plan, Score, Status, Step, Task, plan};
 
 use super::{FenceMethod, QuorumAfterLoss, StandbyFacts, fence_method};
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::ScriptEvent;
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Moment};
-use ringbeat_core::policy::scene::holders;
-use ringbeat_core::policy::status::{Instance, NodeState, NodeStatus};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, Moment};
+use ringbeat_policy::scene::holders;
+use ringbeat_policy::status::{Instance, NodeState, NodeStatus};
 
 use super::StandbyFacts;
 use super::rehearsal::Rehearsal;
@@ -154,7 +154,7 @@ fn differences(before: &Holders, after: &Holders) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::scene::{beginning, settle};
+    use ringbeat_policy::scene::{beginning, settle};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The wording of forecasts. The simulator tests whether they come true.
 
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::scene::beginning;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::scene::beginning;
 
 use super::*;
 

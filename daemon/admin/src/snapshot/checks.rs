@@ -1,9 +1,9 @@
 //! The parts of a snapshot that come from the nodes' checks: drills, tracks, pings and claims.
 
 use ringbeat_control::{ClusterSnapshot, LossForecast};
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::signal::SignalKind;
-use ringbeat_core::policy::status::{NodeState, Status};
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::signal::SignalKind;
+use ringbeat_policy::status::{NodeState, Status};
 
 use crate::readiness::{drill_records, mark_untested};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringbeat_common::histogram::{bucket, upper_ns};
 use ringbeat_control::{Event, EventRecord, EventTotals};
-use ringbeat_core::policy::desired::RESOURCES_MAX;
+use ringbeat_policy::desired::RESOURCES_MAX;
 
 /// Events that report a failure after missed heartbeats.
 pub(super) const DETECTIONS: [&str; 2] = ["link_down", "peer_down"];

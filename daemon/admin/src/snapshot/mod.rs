@@ -15,9 +15,9 @@ use ringbeat_control::{
     LinkReport, LocationSnapshot, MemberState, NodeSnapshot, PeerReport, PeerStanding, PeerTimings,
     QuorumNode, QuorumReport, ResourceSnapshot, StateReport, Stats,
 };
-use ringbeat_core::policy::desired::{Desired, Kind, Location};
-use ringbeat_core::policy::plan;
-use ringbeat_core::policy::status::{NodeState, Status};
+use ringbeat_policy::desired::{Desired, Kind, Location};
+use ringbeat_policy::plan;
+use ringbeat_policy::status::{NodeState, Status};
 
 pub use self::event_counter::EventCounter;
 use crate::overview::{self, Overview, Row, Stale};

@@ -8,7 +8,7 @@ use ringbeat_control::{
     ClientNetworkState, ClusterSnapshot, DaemonState, EdgeState, HealthLevel, InstanceState, LinkState,
     LossForecast, MemberState, NodeSnapshot, Problem, ResourceSnapshot, RingState, StoreState,
 };
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use crate::readiness::{ResourceFaultKind, StandbyFacts};
 

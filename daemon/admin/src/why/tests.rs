@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use ringbeat_control::{Event, EventRecord, Evidence};
-use ringbeat_core::policy::plan;
-use ringbeat_core::policy::scene::{beginning, settle};
+use ringbeat_policy::plan;
+use ringbeat_policy::scene::{beginning, settle};
 
 use super::{Change, node_changes, resource_changes};
 

@@ -6,8 +6,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use ringbeat_core::policy::desired::{Health, Moment};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{Health, Moment};
+use ringbeat_policy::score::Score;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IntoDeserializer, MapAccess, SeqAccess, Visitor};
 use serde_spanned::de::{SpannedDeserializer, is_spanned};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo, Timestamp};
-use ringbeat_core::policy::desired::Moment;
+use ringbeat_policy::desired::Moment;
 
 /// The unit that a key's suffix names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,12 @@
 //! * Nothing is fenced, another partition may act too, and one of its daemons is heard. Users accept split brain only between
 //!   nodes that cannot hear each other.
 
+use ringbeat_policy::desired::NoQuorumPolicy;
+use ringbeat_policy::plan::Task;
+
 use super::context::NodeContext;
 use super::message::{Order, Version};
 use crate::mutation::Mutation;
-use crate::policy::desired::NoQuorumPolicy;
-use crate::policy::plan::Task;
 
 impl NodeContext {
     /// The version by which the coordinator is chosen.

@@ -3,10 +3,9 @@
 //! A machine that stood still wakes up with orders of a view that may be long over, and hears of that only afterwards. Its
 //! lease is a clock's to tell. Deliberately not here: who asks, and who waits for the answer.
 
+use ringbeat_cluster::membership::Membership;
 use ringbeat_common::lease::{self, Whole, Words};
 use ringbeat_common::view::View;
-
-use crate::membership::Membership;
 
 /// What is to begin on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

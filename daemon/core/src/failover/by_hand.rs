@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::plan::Task;
+
 use super::context::NodeContext;
 use super::message::{CLEANUPS_MAX, Cleanup, Message, Order, Refresh, short};
 use super::output_queue::OutputQueue;
-use crate::policy::plan::Task;
 
 /// Whoever fences a node expects it to begin within so long, in ns: later it would come as a surprise.
 const FENCE_NS: u64 = 5_000_000_000;

@@ -4,14 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringbeat_policy::desired::{
+    Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role,
+};
+use ringbeat_policy::hold::ResourceHold;
+use ringbeat_policy::status::Failed;
+
 use super::interface::Timeout;
 use ringbeat_common::fnv;
 
 use super::message::{Definition, Key, Record, Staleness, Version};
 use super::news::News;
-use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
-use crate::policy::hold::ResourceHold;
-use crate::policy::status::Failed;
 
 /// One desired state.
 #[derive(Clone, Debug)]

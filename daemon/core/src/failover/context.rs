@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use ringbeat_cluster::protocol::Versions;
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Moment};
 
 use super::catalogue::{Catalogue, Shelf};
 use super::interface::{Authority, Config};
 use super::message::{ByResource, Version};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Desired, Moment};
-use crate::protocol::Versions;
 
 /// The inputs that [`Failover`](super::Failover) keeps for its roles.
 #[derive(Clone, Debug)]

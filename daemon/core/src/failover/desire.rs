@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use ringbeat_policy::desired::Desired;
+
 use super::Failover;
 use super::catalogue::Catalogue;
 use super::coordinator::CoordinatorInput;
@@ -13,7 +15,6 @@ use super::executor::ExecutorInput;
 use super::message::Version;
 use super::news::News;
 use super::status::StatusInput;
-use crate::policy::desired::Desired;
 
 impl Failover {
     pub(super) fn desire(&mut self, version: Version, value: Arc<Desired>) {

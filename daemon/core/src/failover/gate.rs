@@ -6,11 +6,12 @@
 //! outside the view have no lease. Deliberately not here: the gate, which is the kernel's, and who yields, which is the
 //! policy's.
 
+use ringbeat_policy::desired::Role;
+
 use super::interface::Output;
 use super::primary::keeps_gate_shut;
 use super::queries::Member;
 use crate::mutation::Mutation;
-use crate::policy::desired::Role;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceGate {

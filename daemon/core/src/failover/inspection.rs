@@ -21,10 +21,10 @@ mod request;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ringbeat_cluster::limits::RING_MESSAGE_MAX;
 
 pub use self::request::{HistoryScope, MemberQuery, MemberRequest, ResourceReload, StartTest, TakeoverQuery};
 use super::message::{Wire, wire_struct};
-use crate::limits::RING_MESSAGE_MAX;
 
 /// The longest that somebody waits for the answers, in ns. Clients of the control socket wait a little longer.
 pub const PATIENCE_NS: u64 = 4_000_000_000;

@@ -4,6 +4,11 @@
 //! that is only cut off, or silenced by its gate, keeps them. This file takes them away. `docs/design/lease.md` lists what an
 //! agent may therefore assume.
 
+use ringbeat_policy::desired::{Fence, NoQuorumPolicy, Properties, Role};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::signal::{NodeSignal, SignalKind};
+use ringbeat_policy::status::{Instance, NodeState, NodeStatus, Status};
+
 use super::Failover;
 use super::catalogue::Catalogue;
 use super::interface::Act;
@@ -11,10 +16,6 @@ use super::message::Key;
 use super::primary::keeps_gate_shut;
 use super::queries::Member;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Fence, NoQuorumPolicy, Properties, Role};
-use crate::policy::plan::Task;
-use crate::policy::signal::{NodeSignal, SignalKind};
-use crate::policy::status::{Instance, NodeState, NodeStatus, Status};
 
 /// How far the cluster trusts the agent that runs an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Failures, Fence, Memory, Moment, Resource, Role};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::signal::SignalChange;
+use ringbeat_policy::status::HardError;
 
 use super::message::{Definition, Ended, Key, Refresh, Version};
 use super::told::Told;
-use crate::policy::desired::{Desired, Failures, Fence, Memory, Moment, Resource, Role};
-use crate::policy::plan::Task;
-use crate::policy::signal::SignalChange;
-use crate::policy::status::HardError;
 
 /// A configured node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,12 +33,12 @@ pub struct Config {
     pub peers: BTreeMap<u8, Peer>,
     /// Actions at once on this node, unless the desired state says otherwise: twice its processors.
     pub actions_max: u32,
-    /// See [`Rule::is_pair`](crate::quorum::Rule::is_pair). The same on all nodes that share views.
+    /// See [`Rule::is_pair`](ringbeat_cluster::quorum::Rule::is_pair). The same on all nodes that share views.
     pub is_pair: bool,
     /// `two_node` is set, so both sides of a partition have quorum.
     pub is_two_node: bool,
     /// On a witness: beyond so many records, attributes and open orders of all nodes it forgets them, and tells the others that it has;
-    /// [`WITNESS_ENTRIES_MAX`](crate::limits::WITNESS_ENTRIES_MAX). None on all who may have to plan.
+    /// [`WITNESS_ENTRIES_MAX`](ringbeat_cluster::limits::WITNESS_ENTRIES_MAX). None on all who may have to plan.
     pub entries_max: Option<usize>,
 }
 
@@ -54,7 +54,7 @@ impl Config {
 pub enum Input {
     /// The next ring speaks this version of messages.
     Speak {
-        /// See [`crate::protocol`].
+        /// See [`ringbeat_cluster::protocol`].
         protocol: u8,
     },
     /// Nodes or votes have changed; before the first view that counts by them. Who is new runs nothing: it was in no view with
@@ -380,7 +380,7 @@ pub enum Output {
         /// The present view.
         view: View,
     },
-    /// To be written down with the desired state, as its [`Notes::memory`](crate::policy::desired::Notes::memory). Nothing waits
+    /// To be written down with the desired state, as its [`Notes::memory`](ringbeat_policy::desired::Notes::memory). Nothing waits
     /// for it, and it may be lost: as long as something else stands there this comes again, now and then.
     Remember(Box<Memory>),
     /// All members of this view have heard that they are to agree anew, if they can.

@@ -1,4 +1,4 @@
-//! Failover: it carries out what the [policy](crate::policy) plans, and survives the loss of its coordinator in the middle.
+//! Failover: it carries out what the [policy](ringbeat_policy) plans, and survives the loss of its coordinator in the middle.
 //!
 //! ```text
 //! ring --> status --events--> coordinator --actions--> ring
@@ -15,7 +15,7 @@
 //! [`Failover`] only routes between them. `cargo xtask tidy` checks that imports run one way.
 //!
 //! The idea in a minute. Every node runs this machine. When a view begins each member reports over the
-//! [ring](crate::srp) what it runs, what has failed, what is under way, and what it remembers of nodes that are not
+//! [ring](ringbeat_cluster::srp) what it runs, what has failed, what is under way, and what it remembers of nodes that are not
 //! there; so all members have the same book, of which a witness may forget much. Of those that know the newest desired
 //! state, and are no witness, the lowest is the *coordinator*. Once all have reported it plans, and hands out the steps whose predecessors have
 //! succeeded, so many at a time. Nodes do them and tell the ring what came of it. What does not go as planned makes a
@@ -93,7 +93,7 @@ mod interface;
 mod message;
 mod news;
 mod output_queue;
-mod preview;
+pub mod preview;
 mod primary;
 mod queries;
 mod restart;
@@ -107,6 +107,10 @@ mod told;
 mod watchdog;
 
 use std::collections::BTreeMap;
+
+use ringbeat_policy::desired::Fencing;
+use ringbeat_policy::plan::Plan;
+use ringbeat_policy::status::Status;
 
 pub use self::beginning::{Beginning, has_lease};
 use self::by_hand::Wishes;
@@ -127,9 +131,6 @@ use self::status::{ClusterStatus, StatusSource};
 pub use self::told::Told;
 pub use self::watchdog::{WATCHDOG_FEEDS, is_watchdog_extended, watchdog_timeout_s, watchdog_wait_ms};
 use crate::mutation::Mutation;
-use crate::policy::desired::Fencing;
-use crate::policy::plan::Plan;
-use crate::policy::status::Status;
 
 /// One node's part in failover. See the module, and the crate for the driver's contract.
 #[derive(Clone, Debug)]

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ringbeat_cluster::limits::RING_MESSAGE_MAX;
 
 use super::context::NodeContext;
 use super::interface::Output;
 use super::message::{Message, Order, cut};
-use crate::limits::RING_MESSAGE_MAX;
 use crate::mutation::Mutation;
 
 #[derive(Clone, Debug, Default)]

@@ -4,12 +4,13 @@
 //! A fenced primary is gone. One behind a gate lives on, and must not serve again once another was promoted, even if that one
 //! is lost by then. `status::book::primaries` judges that, and `docs/design/lease.md` has the proof.
 
+use ringbeat_policy::desired::Role;
+use ringbeat_policy::signal::{NodeSignal, SignalChange};
+
 use super::executor::ExecutorInput;
 use super::message::{Key, Record};
 use super::queries::Member;
 use crate::mutation::Mutation;
-use crate::policy::desired::Role;
-use crate::policy::signal::{NodeSignal, SignalChange};
 
 /// What the executor has to hear, after all that one input has changed.
 pub(super) fn review(member: Member<'_>) -> Vec<ExecutorInput<'static>> {

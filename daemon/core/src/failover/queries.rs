@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use ringbeat_policy::desired::{Action, Fence, Resource, Role};
+use ringbeat_policy::hold::ResourceHold;
+use ringbeat_policy::signal::{NodeSignal, SignalKind, SignalName};
+
 use super::context::NodeContext;
 use super::executor::Executor;
 use super::interface::Authority;
 use super::message::{Definition, Key, Record, Traits};
 use super::status::StatusSource;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Fence, Resource, Role};
-use crate::policy::hold::ResourceHold;
-use crate::policy::signal::{NodeSignal, SignalKind, SignalName};
 
 /// Read access to this node's resources and to the cluster status.
 #[derive(Clone, Copy)]

@@ -1,7 +1,8 @@
 //! Tells the members whether this node serves, where two partitions could fence each other. `status::fence_order` ranks the nodes by it.
 
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
+
 use super::queries::Member;
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 /// The change of this node's signal, after all that one input has changed.
 pub(super) fn signal_change(member: Member<'_>) -> Option<SignalChange> {

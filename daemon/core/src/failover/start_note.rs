@@ -2,10 +2,11 @@
 //!
 //! Deliberately not here: where notes are kept; and addresses, which end with their daemon or are handed over.
 
+use ringbeat_policy::desired::Kind;
+use ringbeat_policy::plan::Task;
+
 use super::interface::Act;
 use super::message::Ended;
-use crate::policy::desired::Kind;
-use crate::policy::plan::Task;
 
 /// What is to become of the note of a resource. It also goes once the resource [cannot run](super::Failover::may_run) here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

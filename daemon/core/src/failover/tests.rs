@@ -26,10 +26,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Memory, Moment, Resource, Role};
+use ringbeat_policy::plan::Task;
 
 use super::{Act, Config, Ended, Failover, Input, Key, Output, Peer, PreparedStart, Told, Version};
-use crate::policy::desired::{Desired, Memory, Moment, Resource, Role};
-use crate::policy::plan::Task;
 
 const S: u64 = 1_000_000_000;
 

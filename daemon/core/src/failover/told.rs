@@ -1,9 +1,9 @@
 //! What is written into the journal: the same at all members, but for the plans, which only the coordinator knows.
 
 use ringbeat_common::view::View;
+use ringbeat_policy::plan::Task;
 
 use super::message::Key;
-use crate::policy::plan::Task;
 
 /// One event.
 #[derive(Clone, Debug, PartialEq)]

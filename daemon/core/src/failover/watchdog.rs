@@ -10,8 +10,8 @@
 //! has run out, and the others wait that much longer.
 //! Deliberately not here: the watchdog, and who feeds it.
 
-use crate::policy::REJOIN_MS;
-use crate::policy::desired::Properties;
+use ringbeat_policy::REJOIN_MS;
+use ringbeat_policy::desired::Properties;
 
 /// For what is between a lease that runs out and a machine that is off, beside the timeout, in ns.
 const MARGIN_NS: u64 = 500_000_000;

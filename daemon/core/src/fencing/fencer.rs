@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, FenceAction};
 
 use super::{Act, Answer, Fate, Fencing, Input, Level, Output};
-use crate::policy::desired::{Desired, FenceAction};
 
 /// A node is spared once within so long, in ns: a daemon that dies again after each start would else never be taken over from.
 const SPARE_NS: u64 = 600_000_000_000;

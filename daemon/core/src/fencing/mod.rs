@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 pub use self::fencer::{Fencer, Step};
 pub use self::unfence::{Access, NodeCondition, Unfencer};
-pub use crate::policy::desired::{Device, Level};
+pub use ringbeat_policy::desired::{Device, Level};
 
 /// Ended fencings that are remembered.
 pub const HISTORY_MAX: usize = 128;

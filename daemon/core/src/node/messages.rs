@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ipnet::IpNet;
+use ringbeat_cluster::membership::TieDemand;
+use ringbeat_cluster::membership::electorate::Electorate;
+use ringbeat_cluster::state::StoreRole;
 use ringbeat_common::limits::DESIRED_MAX;
 use ringbeat_common::view::View;
+use ringbeat_policy::signal::FaultyPort;
 use thiserror::Error;
 
 use super::controller::Roster;
 use crate::failover::{Beginning, PreparedStart};
-use crate::membership::TieDemand;
-use crate::membership::electorate::Electorate;
-use crate::policy::signal::FaultyPort;
-use crate::state::StoreRole;
 
 /// A message for the supervisor.
 #[derive(Clone, Debug)]

@@ -1,13 +1,13 @@
 //! Which changes of the node configuration a running daemon refuses, and why.
 
+use ringbeat_cluster::membership::{ReloadError, VoterOverlap};
+use ringbeat_cluster::quorum::Voters;
+use ringbeat_cluster::state::Standing;
 use thiserror::Error;
 
 use super::controller::Roster;
 use super::supervisor::Supervisor;
-use crate::membership::{ReloadError, VoterOverlap};
 use crate::mutation::Mutation;
-use crate::quorum::Voters;
-use crate::state::Standing;
 
 /// A reload waits so long for the change before it, in ns. That covers a joint quorum and the moves of a full list of gates.
 const WAIT_NS: u64 = 10_000_000_000;

@@ -4,18 +4,18 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringbeat_cluster::cpg::{self, Groups};
+use ringbeat_cluster::limits::RING_MESSAGE_MAX;
+use ringbeat_cluster::srp::{self, Params, Ring};
+use ringbeat_cluster::state::{
+    self, Change, Entry, Outcome, Place, ProposeError, Record, Replica, StoreRole, is_of_state,
+};
 use ringbeat_common::view::View;
 
 use super::messages::{ToController, ToReplication, ToSupervisor, ViewStatus};
-use crate::cpg::{self, Groups};
 use crate::failover::inspection::is_of_inspection;
 use crate::failover::is_of_failover;
-use crate::limits::RING_MESSAGE_MAX;
 use crate::mutation::Mutation;
-use crate::srp::{self, Params, Ring};
-use crate::state::{
-    self, Change, Entry, Outcome, Place, ProposeError, Record, Replica, StoreRole, is_of_state,
-};
 
 /// What the thread is to do.
 #[derive(Debug)]
@@ -78,10 +78,10 @@ impl Replication {
     /// `record` is what the store has.
     pub fn new(params: Params, config: state::Config, record: Record, mutation: Mutation) -> Self {
         let own = config.own;
-        let replica = Replica::mutated(config, record, mutation);
+        let replica = Replica::mutated(config, record, mutation.of_cluster());
         let mut machine = Self {
-            ring: Ring::mutated(own, params, mutation),
-            groups: Groups::mutated(own, mutation),
+            ring: Ring::mutated(own, params, mutation.of_cluster()),
+            groups: Groups::mutated(own, mutation.of_cluster()),
             role: replica.role(),
             replica,
             waiting: VecDeque::new(),

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringbeat_cluster::state::Place;
+use ringbeat_policy::desired::{Desired, NotifyState, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::admin::SavedOperations;
 use super::controller::{InheritedAddress, SavedController, UnmanagedAddress};
 use crate::failover::{Key, SavedState, StoredAbsence, Version};
-use crate::policy::desired::{Desired, NotifyState, Resource};
-use crate::state::Place;
 
 /// What a new daemon finds on its node. The controller needs it before the first view: a node that hears that nothing runs here
 /// may start it elsewhere.

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::limits::{STATE_HISTORY_BYTES_MAX, STATE_VALUE_MAX};
+use ringbeat_cluster::limits::{STATE_HISTORY_BYTES_MAX, STATE_VALUE_MAX};
 
 /// The store holds two histories while one replaces the other, and its database grows by doubling. The rest is for its own pages.
 const STORE_FACTOR: u64 = 5;

@@ -2,10 +2,10 @@
 
 use std::fs;
 
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::quorum::TieBreaker;
 use ringbeat_config::{Cipher, Config, CorosyncConfig, Link, Node};
 use ringbeat_control::text::printable;
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::quorum::TieBreaker;
 
 use super::store::{KeyStore, Value};
 use crate::Command;

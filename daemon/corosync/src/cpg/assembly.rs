@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringbeat_core::cpg::{Member, Name};
+use ringbeat_cluster::cpg::{Member, Name};
 
 use crate::channel::GroupMessage;
 
@@ -53,7 +53,7 @@ impl Assembler {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::cpg::Piece;
+    use ringbeat_cluster::cpg::Piece;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The callbacks of libcpg, and the layouts that its calls share with them.
 
 use bytes::Bytes;
-use ringbeat_core::cpg::{Member, Name, Reason};
-use ringbeat_core::limits::{GROUP_MEMBERS_MAX, GROUP_NAME_MAX};
+use ringbeat_cluster::cpg::{Member, Name, Reason};
+use ringbeat_cluster::limits::{GROUP_MEMBERS_MAX, GROUP_NAME_MAX};
 
 use crate::channel::GroupChange;
 use crate::cluster::Cluster;

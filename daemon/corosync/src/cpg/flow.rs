@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringbeat_core::cpg::Name;
+use ringbeat_cluster::cpg::Name;
 
 use crate::peers::PeerMessage;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::cpg::{Member, Name, Refused};
+use ringbeat_cluster::cpg::{Member, Name, Refused};
 
 use super::assembly::Assembler;
 use super::events::{self, HEAD_ROOM};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringbeat_core::cpg::Name;
+use ringbeat_cluster::cpg::Name;
 
 use super::events::{addresses, named, read_name};
 use crate::channel::{Call, Listing, ServerEnd};

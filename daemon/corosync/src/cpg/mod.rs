@@ -10,8 +10,8 @@ mod zero_copy;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ringbeat_core::cpg::Piece;
-use ringbeat_core::limits::RING_MESSAGE_MAX;
+use ringbeat_cluster::cpg::Piece;
+use ringbeat_cluster::limits::RING_MESSAGE_MAX;
 
 use self::assembly::MESSAGE_BYTES_MAX;
 use self::events::{FRAGMENT_FIRST, FRAGMENT_LAST, FRAGMENT_MIDDLE, HEAD_ROOM, read_name};

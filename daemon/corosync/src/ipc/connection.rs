@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ringbeat_core::slab::Slab;
+use ringbeat_cluster::slab::Slab;
 use rustix::io::Errno;
 use rustix::net::SendFlags;
 

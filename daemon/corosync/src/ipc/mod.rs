@@ -12,7 +12,7 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ringbeat_core::slab::Slab;
+use ringbeat_cluster::slab::Slab;
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 

@@ -11,7 +11,7 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use ringbeat_core::slab::Slab;
+use ringbeat_cluster::slab::Slab;
 
 use crate::sys::{SharedMapping, Truncated};
 use crate::wire::Violation;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ringbeat_core::quorum::Device;
+use ringbeat_cluster::quorum::Device;
 
 use crate::peers::PeerMessage;
 use crate::wire::CsError;

@@ -74,7 +74,7 @@ pub(super) fn describe(kind: &str) -> Option<Description> {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::desired::{ADDRESS_PARAMETERS, SERVICE_PARAMETERS};
+    use ringbeat_policy::desired::{ADDRESS_PARAMETERS, SERVICE_PARAMETERS};
 
     #[test]
     fn every_parameter_is_described() {

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use ringbeat_admin::edits::effective;
 use ringbeat_admin::view::ClusterView;
 use ringbeat_control::InstanceState;
-use ringbeat_core::policy::desired::{Desired, Moment, Role};
-use ringbeat_core::policy::hold::ResourceHold;
-use ringbeat_core::policy::status::Status;
+use ringbeat_policy::desired::{Desired, Moment, Role};
+use ringbeat_policy::hold::ResourceHold;
+use ringbeat_policy::status::Status;
 use serde::Serialize;
 
 use crate::overview::Row;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ringbeat_config::{AuthKey, Config};
-use ringbeat_core::policy::desired::Moment;
+use ringbeat_policy::desired::Moment;
 use serde_json::json;
 
 use super::archive::{Backup, FORMAT, Manifest};

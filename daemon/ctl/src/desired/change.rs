@@ -20,15 +20,16 @@ use ringbeat_admin::span::Span;
 use ringbeat_admin::stored;
 use ringbeat_admin::view::ClusterView;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
+use ringbeat_cluster::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::text::printable;
 use ringbeat_control::{
     ClientError, ErrorReply, FailedAction, FailoverPhase, InspectionReport, REQUEST_BYTES_MAX, StoreState,
     code,
 };
-use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Moment};
+use ringbeat_core::failover::preview::mark_changed;
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, Moment};
 use serde::Serialize;
 
 use super::aim::{Aim, Obstacle, failed_instances};
@@ -397,7 +398,7 @@ impl Change<'_> {
             Ok(mut view) => {
                 self.cluster.apply_operations(&view, after);
                 if let Some(status) = &mut view.status {
-                    status.mark_changed((before, after), &view.report.reloadable);
+                    mark_changed(status, (before, after), &view.report.reloadable);
                 }
                 Ok(view.status)
             }

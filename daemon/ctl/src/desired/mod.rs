@@ -23,12 +23,12 @@ use ringbeat_admin::holds::{is_equivalent, keep_holds};
 use ringbeat_admin::redact::hidden_keys;
 use ringbeat_admin::replacement::keep_state;
 use ringbeat_admin::{stored, validate};
+use ringbeat_cluster::limits::STATE_VALUE_MAX;
 use ringbeat_config::text::{DecodedText, read_bounded};
 use ringbeat_config::{Config, FileKind};
 use ringbeat_control::text::printable;
 use ringbeat_control::{Client, StateReport};
-use ringbeat_core::limits::STATE_VALUE_MAX;
-use ringbeat_core::policy::desired::{Desired, Moment};
+use ringbeat_policy::desired::{Desired, Moment};
 use serde::Serialize;
 
 use crate::cluster::Cluster;

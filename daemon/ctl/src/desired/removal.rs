@@ -6,7 +6,7 @@ use clap::Args;
 use ringbeat_admin::edits;
 use ringbeat_admin::outlook::removed_running;
 use ringbeat_admin::span::Span;
-use ringbeat_core::policy::desired::{Desired, Role};
+use ringbeat_policy::desired::{Desired, Role};
 
 use super::aim::Aim;
 use super::change::{Change, Manner, Outcome};

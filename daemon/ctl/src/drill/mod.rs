@@ -15,9 +15,9 @@ use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::span::Span;
 use ringbeat_control::{ClientError, FailoverPhase, code};
 use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, OperationKind, OperationPhase, StoredOperation};
-use ringbeat_core::policy::scene::holders;
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, OperationKind, OperationPhase, StoredOperation};
+use ringbeat_policy::scene::holders;
 use serde::Serialize;
 
 use self::step::{DrillStep, StepResult};

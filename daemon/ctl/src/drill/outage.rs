@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ringbeat_control::{Event, EventRecord};
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::scene::is_promotable;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::scene::is_promotable;
 
 use crate::bench::to_ms;
 

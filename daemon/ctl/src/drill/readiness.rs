@@ -7,9 +7,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use ringbeat_admin::readiness::{Forecaster, MembershipFacts, StandbyFacts};
 use ringbeat_control::InspectionReport;
 use ringbeat_control::admin::AdminAction;
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, StoredOperation};
-use ringbeat_core::policy::scene::{holders, settle};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, StoredOperation};
+use ringbeat_policy::scene::{holders, settle};
 
 use super::step::{DrillStep, StepResult};
 use crate::cluster::Cluster;

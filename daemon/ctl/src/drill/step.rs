@@ -9,8 +9,8 @@ use ringbeat_admin::span::Span;
 use ringbeat_control::admin::{Operation, OperationCause, OperationReport, OperationState};
 use ringbeat_control::{Event, EventRecord, ScriptEvent};
 use ringbeat_core::node::admin::drill_fencing_reason;
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::scene::holders;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::scene::holders;
 use serde::Serialize;
 
 use super::{outage, readiness};

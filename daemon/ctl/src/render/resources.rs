@@ -1,7 +1,7 @@
 //! `ringbeat resources`: lines of `key: value`, then a record for each place where something runs, or should.
 
 use ringbeat_control::{FailoverPhase, FenceDeviceReport, InstanceState};
-use ringbeat_core::policy::desired::Moment;
+use ringbeat_policy::desired::Moment;
 
 use crate::failed_actions;
 use crate::overview::{Overview, Row};

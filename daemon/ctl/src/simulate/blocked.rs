@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_admin::readiness::{StandbyFacts, fence_method};
 use ringbeat_control::FenceDeviceReport;
-use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy, Role};
-use ringbeat_core::policy::{Plan, Step, Task};
+use ringbeat_policy::desired::{Desired, NoQuorumPolicy, Role};
+use ringbeat_policy::{Plan, Step, Task};
 
 /// Returns a line for each such fencing. A configured watchdog is taken to be armed.
 ///
@@ -62,9 +62,9 @@ pub(super) fn drop_blocked(
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_core::policy::plan;
-    use ringbeat_core::policy::scene::beginning;
-    use ringbeat_core::policy::status::NodeState;
+    use ringbeat_policy::plan;
+    use ringbeat_policy::scene::beginning;
+    use ringbeat_policy::status::NodeState;
 
     use super::*;
 

@@ -7,12 +7,12 @@
 use std::fmt;
 use std::path::Path;
 
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::quorum::{self, Input, Quorum, Rule, Said, Standing, TieBreaker, Voters};
 use ringbeat_config::Config;
 use ringbeat_control::{ChangeStage, QuorumReport};
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::desired::Properties;
-use ringbeat_core::policy::status::{NodeState, Status};
-use ringbeat_core::quorum::{self, Input, Quorum, Rule, Said, Standing, TieBreaker, Voters};
+use ringbeat_policy::desired::Properties;
+use ringbeat_policy::status::{NodeState, Status};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -256,7 +256,7 @@ impl fmt::Display for Judgement {
 #[cfg(test)]
 mod tests {
     use ringbeat_control::QuorumNode;
-    use ringbeat_core::policy::scene::beginning;
+    use ringbeat_policy::scene::beginning;
 
     use super::*;
 

@@ -10,13 +10,13 @@ use clap::Args;
 use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::validate;
 use ringbeat_config::Config;
-use ringbeat_core::policy::desired::{Action, Desired};
-use ringbeat_core::policy::plan::{Plan, Task};
-use ringbeat_core::policy::scene::{beginning, settle};
-use ringbeat_core::policy::status::{Failed, NodeState, NodeStatus, Status};
-use ringbeat_core::policy::{explain, plan};
 use ringbeat_import::cib::{Cib, CibOptions};
 use ringbeat_import::{Format, InputFile};
+use ringbeat_policy::desired::{Action, Desired};
+use ringbeat_policy::plan::{Plan, Task};
+use ringbeat_policy::scene::{beginning, settle};
+use ringbeat_policy::status::{Failed, NodeState, NodeStatus, Status};
+use ringbeat_policy::{explain, plan};
 use serde::{Deserialize, Serialize};
 
 use super::blocked::drop_blocked;

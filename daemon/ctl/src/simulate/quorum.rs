@@ -7,9 +7,9 @@ use std::path::Path;
 use std::str::FromStr;
 
 use clap::Args;
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::quorum::scene::Scene;
 use ringbeat_config::{Config, ConfigError};
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::quorum::scene::Scene;
 use serde::Serialize;
 
 use crate::exit::Exit;

@@ -12,7 +12,7 @@ use ringbeat_admin::draft::Draft;
 use ringbeat_admin::readiness::awaits_checks;
 use ringbeat_admin::span::Span;
 use ringbeat_control::StoreState;
-use ringbeat_core::policy::desired::Migration;
+use ringbeat_policy::desired::Migration;
 
 pub(crate) use self::node_file::beside_corosync;
 use self::report::TrialReport;

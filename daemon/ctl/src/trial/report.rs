@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use ringbeat_admin::outlook::{Deed, Outlook, named};
 use ringbeat_config::Timing;
 use ringbeat_control::{EventRecord, LossForecast, ScriptEvent};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Kind, Role};
-use ringbeat_core::policy::scene::settle;
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Kind, Role};
+use ringbeat_policy::scene::settle;
 use serde::Serialize;
 
 use super::silences::{self, PeerSilences};

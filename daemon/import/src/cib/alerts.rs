@@ -1,6 +1,6 @@
 //! `alerts` to `[[alert]]`.
 
-use ringbeat_core::policy::desired::{Alert, AlertClass};
+use ringbeat_policy::desired::{Alert, AlertClass};
 
 use super::Converter;
 use super::pairs::Pairs;

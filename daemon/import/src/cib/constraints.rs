@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::{
+use ringbeat_policy::Score;
+use ringbeat_policy::desired::{
     Action, Colocation, Location, Order, OrderKind, ResourcePattern, ResourceSet, Role, Rule,
 };
 

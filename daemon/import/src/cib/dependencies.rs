@@ -1,6 +1,6 @@
 //! Resources that need Pacemaker, or a daemon that needs it. They convert like any other, but will not run.
 
-use ringbeat_core::policy::desired::{Kind, Resource, Value};
+use ringbeat_policy::desired::{Kind, Resource, Value};
 
 use super::Converter;
 use super::drbd::{self, DrbdConf};

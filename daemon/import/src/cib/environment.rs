@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::policy::desired::{Desired, Value, is_reserved_variable};
+use ringbeat_policy::desired::{Desired, Value, is_reserved_variable};
 
 use crate::environment_file::{Assignment, UNCLOSED_QUOTE, assignments};
 use crate::error::{ImportError, Location};

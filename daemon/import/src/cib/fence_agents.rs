@@ -1,7 +1,7 @@
 //! Fence agents that rely on Corosync or Pacemaker. Their `monitor` action passes without those, so only a fencing would show it.
 
 use md5::{Digest as _, Md5};
-use ringbeat_core::policy::desired::{FenceDevice, Value};
+use ringbeat_policy::desired::{FenceDevice, Value};
 
 use super::Converter;
 use super::xml::Element;

@@ -1,6 +1,6 @@
 //! The actions and timeouts that Pacemaker sets for each fence device, and Ringbeat for the whole cluster.
 
-use ringbeat_core::policy::desired::{FenceAction, FenceDevice};
+use ringbeat_policy::desired::{FenceAction, FenceDevice};
 
 use super::values::duration_ms;
 use super::xml::Element;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::policy::desired::{FenceDevice, FenceLevel, Node, Role, Value};
+use ringbeat_policy::desired::{FenceDevice, FenceLevel, Node, Role, Value};
 
 use super::values::{count, duration_ms, role};
 use super::xml::Element;

@@ -1,7 +1,7 @@
 //! Replays the operation history of one resource on one node, as Pacemaker's scheduler does.
 
-use ringbeat_core::policy::desired::{Action, Moment, OPERATIONS_MAX, OnFail, Operation, Role};
-use ringbeat_core::policy::status::{Failed, HardError, Instance, Migration};
+use ringbeat_policy::desired::{Action, Moment, OPERATIONS_MAX, OnFail, Operation, Role};
+use ringbeat_policy::status::{Failed, HardError, Instance, Migration};
 
 use super::values::{action, epoch};
 use super::xml::Element;

@@ -1,6 +1,6 @@
 //! The machine that runs the import. Its files count only if it is a node of the CIB.
 
-use ringbeat_core::policy::desired::Node;
+use ringbeat_policy::desired::Node;
 
 use crate::corosync::{CONF_PATH, CorosyncConf, CorosyncNames};
 use crate::facts::is_same_host;

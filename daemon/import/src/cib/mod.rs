@@ -28,8 +28,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{
     Desired, Fault, FenceDevice, Meta, Moment, NAME_BYTES_MAX, NoQuorumPolicy, Value,
 };
 

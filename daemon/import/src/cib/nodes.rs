@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::policy::desired::{Health, Node};
+use ringbeat_policy::desired::{Health, Node};
 
 use super::Converter;
 use super::pairs::Pairs;

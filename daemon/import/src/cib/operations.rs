@@ -1,6 +1,6 @@
 //! `op` and `op_defaults` to `operations`.
 
-use ringbeat_core::policy::desired::{Action, OPERATIONS_MAX, OnFail, Operation, Role};
+use ringbeat_policy::desired::{Action, OPERATIONS_MAX, OnFail, Operation, Role};
 
 use super::pairs::Pairs;
 use super::properties::timeout_ms;
@@ -41,7 +41,7 @@ impl<'a> Converter<'a> {
                         .desired
                         .cluster
                         .operation_timeout_ms
-                        .unwrap_or(ringbeat_core::policy::desired::DEFAULT_TIMEOUT_MS)
+                        .unwrap_or(ringbeat_policy::desired::DEFAULT_TIMEOUT_MS)
                 });
                 operation.timeout_ms = longer.or(operation.timeout_ms);
             } else if action == Action::Demote {
@@ -118,11 +118,8 @@ impl<'a> Converter<'a> {
             pair.lost("it has no equivalent: the operation runs without a delay");
         }
         let own_timeout_ms = element.and_then(|element| element.parsed("timeout", timeout_ms));
-        let default_ms = self
-            .desired
-            .cluster
-            .operation_timeout_ms
-            .unwrap_or(ringbeat_core::policy::desired::DEFAULT_TIMEOUT_MS);
+        let default_ms =
+            self.desired.cluster.operation_timeout_ms.unwrap_or(ringbeat_policy::desired::DEFAULT_TIMEOUT_MS);
         let role = element.and_then(|element| element.parsed("role", role)).or(meta.get("role", role));
         let role = role.filter(|role| action == Action::Monitor && *role != Role::Started);
         let can_demote = action == Action::Promote || interval_ms > 0 && role == Some(Role::Promoted);

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ringbeat_core::policy::desired::Value;
+use ringbeat_policy::desired::Value;
 
 use super::rules::{self, RuleScope};
 use super::values;

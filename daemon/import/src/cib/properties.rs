@@ -1,6 +1,6 @@
 //! `crm_config` to `[cluster]`.
 
-use ringbeat_core::policy::desired::{FenceAction, NoQuorumPolicy, Properties};
+use ringbeat_policy::desired::{FenceAction, NoQuorumPolicy, Properties};
 
 use super::Converter;
 use super::pairs::Pairs;

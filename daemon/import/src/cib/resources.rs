@@ -1,6 +1,6 @@
 //! Primitives, groups, clones and tags. A template is merged into each primitive that uses it.
 
-use ringbeat_core::policy::desired::{Clone, Fence, Group, Kind, Meta, Resource, Tag};
+use ringbeat_policy::desired::{Clone, Fence, Group, Kind, Meta, Resource, Tag};
 
 use super::pairs::Pairs;
 use super::rules::RuleScope;

@@ -2,7 +2,7 @@
 
 use jiff::Span;
 use jiff::tz::TimeZone;
-use ringbeat_core::policy::desired::{
+use ringbeat_policy::desired::{
     Action, AttributeTest, CalendarTest, Comparison, Condition, Facts, Moment, Period, RULE_DEPTH_MAX, Rule,
     ValueKind,
 };

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::policy::desired::{Clone, Desired, Group, Meta, Moment, Resource, Role, Value};
-use ringbeat_core::policy::status::{Changed, Instance, Lock, Migration, NodeState, NodeStatus};
-use ringbeat_core::policy::{Score, Status};
+use ringbeat_policy::desired::{Clone, Desired, Group, Meta, Moment, Resource, Role, Value};
+use ringbeat_policy::status::{Changed, Instance, Lock, Migration, NodeState, NodeStatus};
+use ringbeat_policy::{Score, Status};
 
 use super::Converter;
 use super::history::{FailurePolicy, History};

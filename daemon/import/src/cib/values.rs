@@ -3,8 +3,8 @@
 use jiff::civil::{Date, ISOWeekDate, Time, Weekday};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Span, SpanRelativeTo, Unit, ZonedDateTime};
-use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::{Action, Health, Moment, Role};
+use ringbeat_policy::Score;
+use ringbeat_policy::desired::{Action, Health, Moment, Role};
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StrDeserializer};
 

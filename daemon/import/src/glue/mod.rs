@@ -6,7 +6,7 @@ mod plugins;
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::policy::desired::Value;
+use ringbeat_policy::desired::Value;
 
 pub(crate) use self::plugins::{GluePlugin, advice};
 

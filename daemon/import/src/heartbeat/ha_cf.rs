@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ringbeat_core::policy::desired::Reach;
+use ringbeat_policy::desired::Reach;
 
 use super::{Line, lines};
 use crate::draft::{Draft, Names};

@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use ipnet::IpNet;
-use ringbeat_core::policy::desired::{Comparison, Kind, Resource, Rule, Value};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{Comparison, Kind, Resource, Rule, Value};
+use ringbeat_policy::score::Score;
 
 use super::ha_cf::{PING_SCORE, Settings};
 use super::lines;
@@ -74,7 +74,7 @@ pub(super) fn convert(
         };
         let name = draft.add_group(&name, members, if settings.fails_back { 0 } else { STICKINESS });
         draft.add_preference(&name, &node, Score::new(PREFERRED_SCORE));
-        for (attribute, is_group) in settings.pings.iter().take(ringbeat_core::policy::desired::REACHES_MAX) {
+        for (attribute, is_group) in settings.pings.iter().take(ringbeat_policy::desired::REACHES_MAX) {
             // A ping group counts as one node, which is up while any member answers.
             let all = vec![attribute_is(attribute, Comparison::Gt, Some("0"))];
             let score = is_group.then(|| Score::new(PING_SCORE.into()));

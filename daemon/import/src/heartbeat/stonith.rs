@@ -1,6 +1,6 @@
 //! `stonith` and `stonith_host`: a plugin with positional parameters becomes a fence device for each of its nodes.
 
-use ringbeat_core::policy::desired::FenceDevice;
+use ringbeat_policy::desired::FenceDevice;
 
 use super::Line;
 use crate::draft::{Draft, Names};

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::policy::desired::{Comparison, NotifyScript, Rule, STATE_PLACEHOLDER, Track};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{Comparison, NotifyScript, Rule, STATE_PLACEHOLDER, Track};
+use ringbeat_policy::score::Score;
 
 use super::model::{Instance, Notify, OWNER_PRIORITY, Tracked};
 use super::preemption::{NOPREEMPT_STICKINESS, PREEMPT_STICKINESS, Preemption};

@@ -1,7 +1,7 @@
 //! A VRRP instance without addresses only elects a master for its notify scripts. An idle service stands for it.
 
-use ringbeat_core::policy::desired::{Desired, Kind, Resource, Value};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{Desired, Kind, Resource, Value};
+use ringbeat_policy::score::Score;
 
 use super::preemption::{NOPREEMPT_STICKINESS, PREEMPT_STICKINESS};
 

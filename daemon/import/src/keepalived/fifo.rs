@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ringbeat_core::policy::desired::{self, Fence, Kind, NotifyScript, NotifyState, Resource, Value};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{self, Fence, Kind, NotifyScript, NotifyState, Resource, Value};
+use ringbeat_policy::score::Score;
 
 use super::model::{NodeConfig, Notify, NotifyFifo};
 use crate::draft::Draft;

@@ -2,8 +2,8 @@
 //!
 //! It runs on the backups too, as before, so that their IPVS tables are ready at a failover.
 
-use ringbeat_core::policy::desired::{self, Colocation, Fence, Kind, Resource, Value};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{self, Colocation, Fence, Kind, Resource, Value};
+use ringbeat_policy::score::Score;
 
 use super::model::NodeConfig;
 use super::preemption::NOPREEMPT_STICKINESS;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use ringbeat_core::policy::desired::{NotifyScript, Track};
+use ringbeat_policy::desired::{NotifyScript, Track};
 
 use crate::error::Location;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::policy::desired::{Kind, Resource, Value};
+use ringbeat_policy::desired::{Kind, Resource, Value};
 
 use super::model::{Address, Instance};
 use super::units::Merged;

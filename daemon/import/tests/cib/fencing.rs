@@ -1,7 +1,7 @@
 //! Fence devices work after the import as they did under Pacemaker, or are marked.
 
-use ringbeat_core::policy::desired::FenceAction::{Off, Reboot};
 use ringbeat_import::cib::Cib;
+use ringbeat_policy::desired::FenceAction::{Off, Reboot};
 
 use super::node_files::{COROSYNC, import_on};
 use super::{cib, device, notes};

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use ringbeat_core::policy::desired::Desired;
 use ringbeat_import::HostFiles;
 use ringbeat_import::cib::{Cib, CibOptions, LocalMachine};
+use ringbeat_policy::desired::Desired;
 
 use super::{NOW, notes};
 use crate::glue::instance_attributes;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ringbeat_core::policy::desired::{Action, Desired, Role};
-use ringbeat_core::policy::scene::{beginning, settle};
-use ringbeat_core::policy::status::Failed;
-use ringbeat_core::policy::{Score, Status, Task, plan};
+use ringbeat_policy::desired::{Action, Desired, Role};
+use ringbeat_policy::scene::{beginning, settle};
+use ringbeat_policy::status::Failed;
+use ringbeat_policy::{Score, Status, Task, plan};
 
 use super::{DUMMY, cib};
 

@@ -144,8 +144,8 @@ fn a_limit_refuses_the_whole_import_with_the_real_count() {
 
 #[test]
 fn the_address_follows_the_checker_of_its_virtual_servers() {
-    use ringbeat_core::policy::desired::Location;
-    use ringbeat_core::policy::{Score, scene};
+    use ringbeat_policy::desired::Location;
+    use ringbeat_policy::{Score, scene};
 
     let server = "global_defs {\nlvs_sync_daemon eth0 web\n}\nvirtual_server 192.0.2.10 80 {\nreal_server 192.0.2.21 80 {\n}\n}";
     let imported = super::import_with(

@@ -1,7 +1,6 @@
 //! Each promise has a clause without which some history breaks it.
 
 use ringbeat_common::lease::{self, Counted, Rule, Whole};
-use ringbeat_core::mutation::Mutation;
 
 use crate::cluster::{Tally, Without, history, plan_of};
 use crate::runner::assert_caught;
@@ -126,7 +125,7 @@ macro_rules! missed {
         $(
             #[test]
             fn $test() {
-                let without = Without { mutation: Mutation::$mutation, ..Without::nothing() };
+                let without = Without { mutation: crate::mutations::$mutation.into(), ..Without::nothing() };
                 let tune: &[fn(&mut Plan)] = &[$($tune)?];
                 misses(stringify!($promise), without, tune.first().copied().unwrap_or(|_| {}));
             }

@@ -1,8 +1,8 @@
 //! `add-node` and `remove-node` take their steps during faults, are abandoned after any of them, and are repeated at the end.
 
+use ringbeat_cluster::slots::bits;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::{HostAction, NodeChange, change_progress};
-use ringbeat_core::slots::bits;
 
 use crate::invariants::Broken;
 use crate::runner::sweep;

@@ -70,7 +70,7 @@ macro_rules! caught {
             #[test]
             $(#[$attribute])*
             fn $test() {
-                assert_caught(stringify!($promise), HISTORIES, |seed| run(seed $(+ $first)?, Mutation::$mutation).0);
+                assert_caught(stringify!($promise), HISTORIES, |seed| run(seed $(+ $first)?, crate::mutations::$mutation.into()).0);
             }
         )*
     };

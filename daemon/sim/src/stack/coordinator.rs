@@ -1,7 +1,7 @@
 //! Histories that the coordinator's rules need, and that chance would rarely give.
 
-use ringbeat_core::policy::desired::{Desired, Kind, Role};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{Desired, Kind, Role};
+use ringbeat_policy::score::Score;
 
 use crate::stack::Seed;
 use crate::stack::scenes::{FENCED, LEASED, caught, holds};

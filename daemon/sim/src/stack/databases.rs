@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy};
+use ringbeat_policy::desired::{Desired, Fence, NoQuorumPolicy};
 
 use super::scenes::{caught, holds};
 use super::{Seed, Tally, history};

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use super::scenes::{caught, holds};
 use super::{Seed, outages};

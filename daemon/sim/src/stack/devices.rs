@@ -1,7 +1,7 @@
 //! Fence devices that allow one session at a time: their tests, and fencings beside them.
 
-use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::FenceDevice;
+use ringbeat_core::mutation::{ClusterMutation, Mutation};
+use ringbeat_policy::desired::FenceDevice;
 
 use crate::stack::Seed;
 use crate::stack::scenes::{FENCED, caught, holds};
@@ -90,7 +90,7 @@ fn a_node_with_a_blocked_ring_port_does_not_rejoin() {
         later_boots.iter().flat_map(|log| &log.installed).any(|view| view.members != 1)
     };
     assert!(!rejoins(Mutation::None));
-    assert!(rejoins(Mutation::RingBlockForgotten));
+    assert!(rejoins(Mutation::Cluster(ClusterMutation::RingBlockForgotten)));
 }
 
 /// The token goes from n0 to n1, so n1 is the first to see each of n0's requests for a retransmission.

@@ -3,12 +3,12 @@
 //! Service has to return while the fault lasts. Afterwards the administrator follows the advice, which is to run the command again.
 //! Exactly one engine is in charge then, and it survives the loss of the holder.
 
+use ringbeat_cluster::slots::bits;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::migration::{EngineKind, ResourceOwner, TakeoverStep};
-use ringbeat_core::policy::FENCE_TURN_MS;
-use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::{Migration, NoQuorumPolicy};
-use ringbeat_core::slots::bits;
+use ringbeat_policy::FENCE_TURN_MS;
+use ringbeat_policy::Score;
+use ringbeat_policy::desired::{Migration, NoQuorumPolicy};
 
 use super::holds::ADDRESS;
 use super::scenes::FENCED;
@@ -273,7 +273,7 @@ macro_rules! caught {
         $(
             #[test]
             fn $test() {
-                assert_caught(stringify!($promise), 2000, |number| history(number, ResourceOwner::$aim, Mutation::$mutation).0);
+                assert_caught(stringify!($promise), 2000, |number| history(number, ResourceOwner::$aim, crate::mutations::$mutation.into()).0);
             }
         )*
     };

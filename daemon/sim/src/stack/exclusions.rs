@@ -1,8 +1,8 @@
 //! A node that still answers heartbeats is left out of the view, or its daemon is replaced before any peer misses it.
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::lease::{LAPSE_MAX_US, Words as _};
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::mutation::Mutation;
+use ringbeat_core::mutation::{ClusterMutation, Mutation};
 
 use super::Seed;
 use super::holds::ADDRESS;
@@ -36,7 +36,8 @@ fn the_holder_keeps_its_lease() {
         });
         lapses.max().unwrap()
     };
-    let lapses_ms = [Mutation::None, Mutation::ExcludedAtOnce].map(longest_lapse_ms);
+    let lapses_ms =
+        [Mutation::None, Mutation::Cluster(ClusterMutation::ExcludedAtOnce)].map(longest_lapse_ms);
     assert!(lapses_ms[0] < INTERVAL_MS && lapses_ms[1] > INTERVAL_MS, "{lapses_ms:?}");
 }
 
@@ -97,7 +98,7 @@ fn a_daemon_that_is_back_at_once_silences_no_peer() {
         |number| history(number, Mutation::None),
         |number, _| history(number, Mutation::None).1.join("\n"),
     );
-    for mutation in [Mutation::ReplacedAtOnce, Mutation::CrashUnnoticed] {
+    for mutation in [Mutation::Cluster(ClusterMutation::ReplacedAtOnce), Mutation::CrashUnnoticed] {
         assert_caught("lease_kept", 200, |number| history(number, mutation).0);
     }
 }

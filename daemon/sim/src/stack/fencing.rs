@@ -1,8 +1,8 @@
 //! Random histories in which fencing could do more harm than the fault: partitions that can fence each other, a failure that
 //! outlasts a reboot, and a node that boots late.
 
-use ringbeat_core::policy::FENCE_TURN_MS;
-use ringbeat_core::policy::desired::{NoQuorumPolicy, Role};
+use ringbeat_policy::FENCE_TURN_MS;
+use ringbeat_policy::desired::{NoQuorumPolicy, Role};
 
 use crate::splitmix::SplitMix;
 use crate::stack::Seed;
@@ -129,7 +129,7 @@ fn corruption(number: u64) -> Seed {
         .with([(FAULT_MS, LASTING_MS, Fault::Crash(home))])
         .edit(0, |desired| {
             (desired.cluster.grace_period_ms, desired.cluster.priority_fencing_delay_ms) = (grace_ms, 1000);
-            desired.defaults.resource_stickiness = Some(ringbeat_core::policy::Score::new(100));
+            desired.defaults.resource_stickiness = Some(ringbeat_policy::Score::new(100));
         });
     (seed.story.corrupted_by_crash, seed.plan.trouble_ns) = (Some(home), 9000 * MS);
     seed

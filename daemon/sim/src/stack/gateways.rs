@@ -1,6 +1,6 @@
 //! What gateways use: availability first, the failback delay, rules, a virtual MAC address and claims at a provider.
 
-use ringbeat_core::policy::desired::Node;
+use ringbeat_policy::desired::Node;
 
 use crate::stack::Seed;
 use crate::stack::scenes::{caught, holds};

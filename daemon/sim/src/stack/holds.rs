@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::{Colocation, Desired, Group, Location, Node, Role};
+use ringbeat_policy::Score;
+use ringbeat_policy::desired::{Colocation, Desired, Group, Location, Node, Role};
 
 use super::scenes::{FENCED, caught, holds};
 use super::{Seed, gateways, outages};

@@ -1,7 +1,7 @@
 //! Nodes that are on only some of the links, such as two servers with a direct cable and a witness on the LAN.
 
-use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::NoQuorumPolicy;
+use ringbeat_policy::Score;
+use ringbeat_policy::desired::NoQuorumPolicy;
 
 use super::scenes::{caught, holds};
 use super::{Seed, outages};

@@ -2,7 +2,7 @@
 
 use ringbeat_core::failover::Key;
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::{Desired, Fence};
+use ringbeat_policy::desired::{Desired, Fence};
 
 use super::scenes::{caught, holds};
 use super::{Seed, outages};

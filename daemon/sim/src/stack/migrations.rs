@@ -1,7 +1,7 @@
 //! A live migration that outlives all daemons which knew of it, or the stop on its target.
 
-use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::{Fence, Location, NoQuorumPolicy};
+use ringbeat_policy::Score;
+use ringbeat_policy::desired::{Fence, Location, NoQuorumPolicy};
 
 use super::Seed;
 use super::scenes::{FENCED, caught, holds};

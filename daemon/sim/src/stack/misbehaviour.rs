@@ -1,7 +1,7 @@
 //! Resources without options that die, die again and again, or cannot start for a while. Each default has a mutation that undoes it.
 
-use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::WINDOW_FAILURES_MAX;
+use ringbeat_core::mutation::{Mutation, PolicyMutation};
+use ringbeat_policy::desired::WINDOW_FAILURES_MAX;
 
 use super::Seed;
 use super::scenes::{caught, holds};
@@ -39,7 +39,7 @@ fn nodes_of(world: &World, name: &str) -> u64 {
 #[test]
 fn a_resource_without_operations_is_restarted_after_its_death() {
     for (number, kind) in (0..).zip(KINDS) {
-        let nodes = [Mutation::None, Mutation::Unmonitored].map(|mutation| {
+        let nodes = [Mutation::None, Mutation::Policy(PolicyMutation::Unmonitored)].map(|mutation| {
             let mut seed = cluster(number, kind, &["web"]);
             seed.story.deeds = vec![(3000 * MS, Deed::Die(0, 0))];
             nodes_of(&at(seed, 15_000, mutation), "web")

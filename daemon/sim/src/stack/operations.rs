@@ -1,6 +1,6 @@
 //! An administrator works on a cluster during its faults: commands are begun, repeated and abandoned at any phase.
 
-use ringbeat_core::policy::desired::Node;
+use ringbeat_policy::desired::Node;
 
 use crate::splitmix::SplitMix;
 use crate::stack::scenes::{FENCED, caught, holds};
@@ -71,7 +71,7 @@ fn seed(number: u64) -> Seed {
 fn moved_by_hand(number: u64) -> Seed {
     let mut seed = Seed::quiet(number, 3, FENCED)
         // If its former node is lost before the probe, it may run twice for all that the cluster knows, and is stopped.
-        .edit(0, |it| it.defaults.resource_stickiness = Some(ringbeat_core::policy::Score::ZERO))
+        .edit(0, |it| it.defaults.resource_stickiness = Some(ringbeat_policy::Score::ZERO))
         .edit(1, |it| it.cluster.maintenance_mode = true)
         .edit(2, |it| it.cluster.maintenance_mode = false);
     seed.story.deeds =

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy};
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{Desired, NoQuorumPolicy};
+use ringbeat_policy::score::Score;
 
 use crate::splitmix::SplitMix;
 use crate::stack::Seed;

@@ -1,6 +1,6 @@
 //! A service changes from fencing to the lease while a lost node still runs it without a gate.
 
-use ringbeat_core::policy::desired::Fence;
+use ringbeat_policy::desired::Fence;
 
 use super::Seed;
 use super::scenes::{LEASED, caught, holds};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringbeat_admin::readiness::{Forecaster, MembershipFacts, StandbyFacts};
 use ringbeat_control::{LossForecast, LossOutcome};
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::{Desired, Kind, NoQuorumPolicy, PlacementStrategy, Role};
+use ringbeat_policy::desired::{Desired, Kind, NoQuorumPolicy, PlacementStrategy, Role};
 
 use crate::invariants::Broken;
 use crate::runner::sweep;
@@ -63,7 +63,7 @@ fn configuration(dice: &mut SplitMix, nodes: u8) -> Desired {
              rule = { score = '-INFINITY', all = [{ attribute = { name = 'proxy', is = 'ne', value = '1' } }] }",
         ));
     }
-    desired.defaults.resource_stickiness = dice.permille(700).then(|| ringbeat_core::policy::Score::new(200));
+    desired.defaults.resource_stickiness = dice.permille(700).then(|| ringbeat_policy::Score::new(200));
     let cluster = &mut desired.cluster;
     (cluster.grace_period_ms, cluster.start_failure_is_fatal) = (dice.within(0, 2) * 800, true);
     // These machines have no sysrq.

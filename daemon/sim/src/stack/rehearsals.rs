@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::Migration;
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::Migration;
+use ringbeat_policy::score::Score;
 
 use crate::splitmix::SplitMix;
 use crate::stack::scenes::{FENCED, LEASED, caught, holds};

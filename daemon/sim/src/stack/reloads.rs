@@ -1,6 +1,6 @@
 //! Changes of the timeout that meet other routine acts.
 
-use ringbeat_core::policy::desired::NoQuorumPolicy;
+use ringbeat_policy::desired::NoQuorumPolicy;
 
 use super::Seed;
 use super::holds::ADDRESS;

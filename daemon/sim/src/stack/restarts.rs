@@ -1,6 +1,6 @@
 //! What administrators do to a healthy cluster: graceful restarts, clean shutdowns and maintenance.
 
-use ringbeat_core::mutation::Mutation;
+use ringbeat_core::mutation::{ClusterMutation, Mutation};
 
 use crate::invariants::Broken;
 use crate::runner::{assert_caught, sweep};
@@ -168,7 +168,9 @@ fn a_daemon_that_starts_does_not_disturb_a_graceful_restart() {
 
 #[test]
 fn restarting_excluded() {
-    assert_caught("member_kept", 3000, |number| judge_lease(number, Mutation::RestartingExcluded).0);
+    assert_caught("member_kept", 3000, |number| {
+        judge_lease(number, Mutation::Cluster(ClusterMutation::RestartingExcluded)).0
+    });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use crate::runner::{assert_caught, setting, sweep};
 use crate::splitmix::SplitMix;
@@ -96,7 +96,7 @@ macro_rules! caught {
         $(
             #[test]
             fn $test() {
-                crate::stack::scenes::is_caught(stringify!($promise), ringbeat_core::mutation::Mutation::$mutation, $seed);
+                crate::stack::scenes::is_caught(stringify!($promise), crate::mutations::$mutation.into(), $seed);
             }
         )*
     };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringbeat_core::mutation::Mutation;
+use ringbeat_core::mutation::{ClusterMutation, Mutation};
 
 use crate::splitmix::SplitMix;
 use crate::stack::scenes::{caught, holds};
@@ -71,7 +71,8 @@ fn master_is_repeated_when_no_member_remembers_the_other_holder() {
         seed.plan.trouble_ns += 1000 * MS;
         history(&seed, mutation, &mut Tally::default()).0.iter().any(|(promise, _)| *promise == "notified")
     };
-    let number =
-        (0..50).find(|number| breaks(*number, Mutation::ContinuityAssumed)).expect("the mutation is caught");
+    let number = (0..50)
+        .find(|number| breaks(*number, Mutation::Cluster(ClusterMutation::ContinuityAssumed)))
+        .expect("the mutation is caught");
     assert!(!(0..=number).any(|number| breaks(number, Mutation::None)));
 }

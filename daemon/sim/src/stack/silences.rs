@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::score::Score;
 
 use super::holds::ADDRESS;
 use super::scenes::{FENCED, caught, holds};
@@ -29,7 +29,7 @@ fn database(number: u64, length_ms: u32) -> Seed {
         desired.cluster.stonith_watchdog_timeout_ms = if has_watchdog { 2000 } else { 0 };
         desired.cluster.node_failure_threshold = 1;
         if number / 12 % 2 == 1 {
-            desired.cluster.no_quorum_policy = ringbeat_core::policy::desired::NoQuorumPolicy::Stop;
+            desired.cluster.no_quorum_policy = ringbeat_policy::desired::NoQuorumPolicy::Stop;
         }
     });
     seed.story.armed = if has_watchdog { u64::MAX } else { 0 };

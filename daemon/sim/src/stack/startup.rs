@@ -1,7 +1,7 @@
 //! What a daemon may do before a majority has confirmed its configuration, and a fence device that switches the wrong machine.
 
-use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::NoQuorumPolicy;
+use ringbeat_core::mutation::{ClusterMutation, Mutation};
+use ringbeat_policy::desired::NoQuorumPolicy;
 
 use crate::stack::Seed;
 use crate::stack::scenes::{FENCED, caught, holds};
@@ -102,7 +102,11 @@ fn a_joining_node_displaces_a_member_only_after_a_wait() {
                 !world.nodes[1].membership().installed().view.has(0)
             })
         };
-        let cases = [(150, Mutation::None), (150, Mutation::NewcomerDisplaces), (2000, Mutation::None)];
+        let cases = [
+            (150, Mutation::None),
+            (150, Mutation::Cluster(ClusterMutation::NewcomerDisplaces)),
+            (2000, Mutation::None),
+        ];
         assert_eq!(cases.map(is_expelled), [false, true, true], "seed {number}");
     }
 }

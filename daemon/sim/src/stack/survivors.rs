@@ -1,6 +1,6 @@
 //! Histories in which a node goes on alone: one of two, and the last of three after a recovery.
 
-use ringbeat_core::mutation::Mutation;
+use ringbeat_core::mutation::{ClusterMutation, Mutation};
 
 use crate::splitmix::SplitMix;
 use crate::stack::scenes::{FENCED, caught, holds};
@@ -147,7 +147,7 @@ fn two_nodes_never_both_go_on_alone() {
 
 #[test]
 fn a_node_that_is_not_current_must_not_go_on_alone() {
-    let broken = broken(pair, HISTORIES, Mutation::StaleSurvives);
+    let broken = broken(pair, HISTORIES, Mutation::Cluster(ClusterMutation::StaleSurvives));
     assert!(broken.iter().any(|(_, promise, _)| *promise == "one_holder"), "{broken:?}");
 }
 
@@ -164,14 +164,17 @@ fn a_recovery_outranks_later_epochs() {
 #[test]
 fn a_recovery_outlasts_the_return_of_the_others() {
     assert_eq!(broken(last_of_three, 20, Mutation::None), []);
-    let broken = broken(last_of_three, 20, Mutation::RecoveryInPlace);
+    let broken = broken(last_of_three, 20, Mutation::Cluster(ClusterMutation::RecoveryInPlace));
     assert!(broken.iter().any(|(_, promise, _)| *promise == "kept"), "{broken:?}");
 }
 
 #[test]
 fn the_others_wait_until_a_survivor_has_given_up_its_role_on_disk() {
     holds(50, failed_disk);
-    for mutation in [Mutation::GivenUpInMemory, Mutation::SurvivorForgotten] {
+    for mutation in [
+        Mutation::Cluster(ClusterMutation::GivenUpInMemory),
+        Mutation::Cluster(ClusterMutation::SurvivorForgotten),
+    ] {
         let broken = broken(failed_disk, 10, mutation);
         assert!(broken.iter().any(|(_, promise, _)| *promise == "one_holder"), "{mutation:?}: {broken:?}");
     }

@@ -1,7 +1,7 @@
 //! Two nodes without a witness, fence devices or options: the node that serves goes on when it loses the other.
 
-use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy, Properties, Role};
+use ringbeat_core::mutation::{ClusterMutation, Mutation};
+use ringbeat_policy::desired::{Desired, NoQuorumPolicy, Properties, Role};
 
 use crate::stack::primaries::DATABASE;
 use crate::stack::scenes::{FENCED, LEASED, caught, holds};
@@ -111,7 +111,7 @@ fn cut_while_passing(number: u64) -> Seed {
     seed.story.deeds.push((1500 * MS, Deed::Apply(1)));
     (seed.plan.loss_permille, seed.plan.drift, seed.plan.trouble_ns) = (200, 100, 3500 * MS);
     let delay_ns = seed.dice.within(0, 2 * MS);
-    let mut world = seed.clone().at(1500, Mutation::TieVoteYieldedEarly);
+    let mut world = seed.clone().at(1500, Mutation::Cluster(ClusterMutation::TieVoteYieldedEarly));
     while needs_no_grant(&world, first) && world.now_ns < BEGIN_NS + 3000 * MS {
         world.run_until(world.now_ns + MS / 4);
     }

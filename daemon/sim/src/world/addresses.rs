@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ringbeat_common::limits::{SERVICE_GATE, SHUT_GATE};
 use ringbeat_common::maps::Desired as GateEntry;
 use ringbeat_core::node::floating::{Addition, Command, ConfiguredAddress, Input, Output, Presence, Report};
-use ringbeat_core::policy::desired::Action;
+use ringbeat_policy::desired::Action;
 
 use super::World;
 use super::controller::Job;
@@ -40,7 +40,7 @@ impl World {
                 }
                 Output::Controller(message) => self.tell_failover(slot, Job::Message(message)),
                 Output::Send { to, bytes, is_routine } => {
-                    for peer in ringbeat_core::slots::bits(to) {
+                    for peer in ringbeat_cluster::slots::bits(to) {
                         self.send_message(slot, peer, &bytes, is_routine);
                     }
                 }

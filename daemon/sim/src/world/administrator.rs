@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_cluster::keyring::Held;
+use ringbeat_cluster::slots::bits;
 use ringbeat_core::failover::Input;
 use ringbeat_core::failover::inspection::{MemberRequest, ResourceReload};
-use ringbeat_core::keyring::Held;
 use ringbeat_core::node::admin::{
     AdminProgress, AdminRequest, HostAction, HostStep, RecoveryCause, Requester, WaitReason,
     drill_fencing_reason,
 };
-use ringbeat_core::slots::bits;
 
 use super::controller::Job;
 use super::plan::MS;

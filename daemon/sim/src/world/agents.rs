@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ringbeat_core::failover::{Act, Ended, Key};
-use ringbeat_core::policy::desired::{Action, Kind, Role};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Action, Kind, Role};
+use ringbeat_policy::plan::Task;
 
 /// The processes of one machine.
 #[derive(Clone, Debug, Default)]

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 use ringbeat_adapters::node::NodeInput;
+use ringbeat_cluster::slots::bits;
 use ringbeat_core::failover::Key;
 use ringbeat_core::node::admin::migration::{EngineKind, EngineState, LocalStep, TakeoverStage};
 use ringbeat_core::node::floating::{Input, Report};
-use ringbeat_core::policy::desired::Role;
-use ringbeat_core::slots::bits;
+use ringbeat_policy::desired::Role;
 
 use super::agents::Process;
 use super::takeover_command::TakeoverCommand;

@@ -1,7 +1,7 @@
 //! What programs are told by their groups; what the rings below tell is in `../invariants`.
 
+use ringbeat_cluster::cpg::Member;
 use ringbeat_common::view::View;
-use ringbeat_core::cpg::Member;
 
 /// What a node's programs were told.
 #[derive(Clone, Debug, PartialEq, Eq)]

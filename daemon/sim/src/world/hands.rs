@@ -12,8 +12,8 @@ use ringbeat_core::node::floating::{self, inherited};
 use ringbeat_core::node::messages::AddressOrder;
 use ringbeat_core::node::restart::{Inheritance, LeftResource, RestartState};
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
-use ringbeat_core::policy::desired::{Action, Desired, Fence, Kind, NotifyState};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Action, Desired, Fence, Kind, NotifyState};
+use ringbeat_policy::plan::Task;
 
 use crate::world::controller::read_as;
 use crate::world::machine::{Armed, Gate};

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringbeat_cluster::state::Record;
 use ringbeat_common::lease::{GATES, Words as _};
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_core::failover::{Act, Ended, Key, StartNote};
 use ringbeat_core::node::restart::RestartState;
-use ringbeat_core::policy::desired::{Fence, Kind, Resource, Role};
-use ringbeat_core::policy::plan::Task;
-use ringbeat_core::state::Record;
+use ringbeat_policy::desired::{Fence, Kind, Resource, Role};
+use ringbeat_policy::plan::Task;
 
 use crate::world::World;
 use crate::world::agents::{Agents, Process};

@@ -38,14 +38,14 @@ pub(crate) mod wanted;
 mod wires;
 
 use bytes::Bytes;
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::srp;
 use ringbeat_common::frame::Frame;
 use ringbeat_common::view::View;
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::messages::ToSupervisor;
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::srp;
 
 use self::facts::Facts;
 use self::group_log::GroupLog;

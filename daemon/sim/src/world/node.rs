@@ -5,19 +5,22 @@ use std::sync::Arc;
 
 use ringbeat_adapters::node::FailoverNode;
 use ringbeat_agents::Order;
+use ringbeat_cluster::detector::{self, Damping};
+use ringbeat_cluster::handshake;
+use ringbeat_cluster::keyring::Held;
+use ringbeat_cluster::membership::electorate::{Electorate, Record};
+use ringbeat_cluster::membership::joint::Outgoing;
+use ringbeat_cluster::membership::{
+    self, Membership, NodeConfig, RecoveryMark, ResourceConfig, Timing, ViewTerms,
+};
+use ringbeat_cluster::quorum::Voters;
+use ringbeat_cluster::srp::{Params, Ring};
+use ringbeat_cluster::state::{self, Place, Replica, StoreRole};
 use ringbeat_common::lease::{self, PROMISE_QUARTERS};
 use ringbeat_common::maps::latch;
 use ringbeat_common::view::View;
 use ringbeat_control::NodeBuild;
-use ringbeat_core::detector::{self, Damping};
 use ringbeat_core::failover::{Act, Key, Peer, StoredReport, Version};
-use ringbeat_core::handshake;
-use ringbeat_core::keyring::Held;
-use ringbeat_core::membership::electorate::{Electorate, Record};
-use ringbeat_core::membership::joint::Outgoing;
-use ringbeat_core::membership::{
-    self, Membership, NodeConfig, RecoveryMark, ResourceConfig, Timing, ViewTerms,
-};
 use ringbeat_core::node::admin::{DaemonRestart, KeyChange};
 use ringbeat_core::node::controller::{self, Roster};
 use ringbeat_core::node::floating::{self, FloatingIps};
@@ -27,10 +30,7 @@ use ringbeat_core::node::restart::{RestartState, RunningState};
 use ringbeat_core::node::supervisor::{
     self, EarlierLeases, Handover, Input, PreviousConfig, Startup, Supervisor, WatchdogConfig,
 };
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::quorum::Voters;
-use ringbeat_core::srp::{Params, Ring};
-use ringbeat_core::state::{self, Place, Replica, StoreRole};
+use ringbeat_policy::desired::Desired;
 
 use super::controller::Job;
 use super::group_log::GroupLog;
@@ -371,7 +371,7 @@ impl World {
         kernel.now_ns = now_ns;
         let configured = self.plan.electorate(disk.is_next);
         let started = if self.plan.reloaded.is_some() && disk.record.is_change(&configured) {
-            disk.record.start_with_terms(&configured, self.mutation)
+            disk.record.start_with_terms(&configured, self.mutation.of_cluster())
         } else {
             disk.record.start(&configured)
         };

@@ -1,11 +1,11 @@
 //! What a history is like: how many nodes, how bad the network, how wrong the clocks, and what goes wrong when.
 
+use ringbeat_cluster::detector::LinkTimes;
+use ringbeat_cluster::membership::electorate::{Electorate, Record, Tenure};
+use ringbeat_cluster::quorum::{Rule, TieBreaker, Voters};
 use ringbeat_common::lease::Ballot;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::margin::MarginRule;
-use ringbeat_core::detector::LinkTimes;
-use ringbeat_core::membership::electorate::{Electorate, Record, Tenure};
-use ringbeat_core::quorum::{Rule, TieBreaker, Voters};
 
 use super::clients::ClientLayout;
 use super::strain::Strain;

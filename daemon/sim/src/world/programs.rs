@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ringbeat_core::cpg::{self, Name};
+use ringbeat_cluster::cpg::{self, Name};
 use ringbeat_core::failover::inspection::health_message;
 use ringbeat_core::node::messages::ToReplication;
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ringbeat_adapters::node::NodeInput;
 use ringbeat_core::node::controller::{ClaimResult, ClaimRun};
-use ringbeat_core::policy::desired::Action;
+use ringbeat_policy::desired::Action;
 
 use super::plan::MS;
 use super::resources::Happening;

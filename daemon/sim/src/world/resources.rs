@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_adapters::node::NodeInput;
+use ringbeat_cluster::membership::electorate::Electorate;
 use ringbeat_core::failover::Act;
-use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::node::admin::HostAction;
 
 use super::administrator::Administrator;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::{self, Words as _};
-use ringbeat_core::membership::choice::bits;
 
 use crate::exemptions::Exemption;
 use crate::invariants::one_holder;

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use ringbeat_adapters::node::NodeInput;
+use ringbeat_cluster::membership;
+use ringbeat_cluster::state::{Change, Entry, Origin, Outcome, Place, Record, Standing};
 use ringbeat_common::view::View;
 use ringbeat_core::failover::Version;
-use ringbeat_core::membership;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::messages::ToController;
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::policy::desired::Notes;
-use ringbeat_core::state::{Change, Entry, Origin, Outcome, Place, Record, Standing};
+use ringbeat_policy::desired::Notes;
 
 use super::controller::Job;
 use super::plan::{Fault, MS};

@@ -6,12 +6,12 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use ringbeat_cluster::state::Entry;
 use ringbeat_core::node::supervisor::WatchdogConfig;
-use ringbeat_core::policy::desired::{
+use ringbeat_policy::desired::{
     Action, Desired, Fence, FenceDevice, Kind, Location, Node, Notes, OnFail, Operation, Role,
 };
-use ringbeat_core::policy::score::Score;
-use ringbeat_core::state::Entry;
+use ringbeat_policy::score::Score;
 
 use crate::clock::RATES;
 use crate::splitmix::SplitMix;

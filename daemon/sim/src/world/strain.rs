@@ -1,8 +1,8 @@
 //! Load that reaches the ring's rare paths: programs that reply at once, changing MTUs, and cuts during recovery.
 
+use ringbeat_cluster::srp;
 use ringbeat_common::view::View;
 use ringbeat_core::node::messages::ToReplication;
-use ringbeat_core::srp;
 
 use super::plan::{Fault, MS, US};
 use super::{Event, World};

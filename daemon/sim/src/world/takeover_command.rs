@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use ringbeat_cluster::slots::bits;
+use ringbeat_cluster::state::{Change, Entry, Origin, Standing};
 use ringbeat_control::FailoverPhase;
 use ringbeat_core::failover::inspection::TakeoverQuery;
 use ringbeat_core::node::admin::migration::{
     EngineKind, EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStage, TakeoverStep,
 };
-use ringbeat_core::policy::desired::{Desired, Migration, MigrationPhase, Notes};
-use ringbeat_core::slots::bits;
-use ringbeat_core::state::{Change, Entry, Origin, Standing};
+use ringbeat_policy::desired::{Desired, Migration, MigrationPhase, Notes};
 
 use super::former_engine::EngineNode;
 use super::{Thread, World};

@@ -1,16 +1,16 @@
 //! The threads of a daemon. Each wakes some time after a message, feeds its machine, and has the world carry out the outputs.
 
 use bytes::Bytes;
+use ringbeat_cluster::membership::{self, choice::bits};
+use ringbeat_cluster::srp;
+use ringbeat_cluster::told::ToldKind;
 use ringbeat_common::maps::latch;
 use ringbeat_common::view::View;
 use ringbeat_core::failover::inspection::health_report;
-use ringbeat_core::membership::{self, choice::bits};
 use ringbeat_core::node::messages::{AddressState, ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::{Input, Output, ROUND_NS, ViewEvent};
 use ringbeat_core::node::{floating, replication};
-use ringbeat_core::srp;
-use ringbeat_core::told::ToldKind;
 
 use super::controller::Job;
 use super::group_log::GroupTold;
@@ -249,9 +249,9 @@ impl World {
         else {
             return;
         };
-        self.counts.view_messages += u64::from(ringbeat_core::keyring::Held::from_bytes(bytes).is_none());
+        self.counts.view_messages += u64::from(ringbeat_cluster::keyring::Held::from_bytes(bytes).is_none());
         if let Some(wait_ns) = (0..self.plan.links).filter_map(|link| self.travels(link, from, to)).min() {
-            let round_ns = ringbeat_core::limits::IDLE_ROUND_NS;
+            let round_ns = ringbeat_cluster::limits::IDLE_ROUND_NS;
             let wait_ns = wait_ns + if is_routine { round_ns - self.local_ns(to) % round_ns } else { 0 };
             self.after(wait_ns, Event::Message { from, to, lives, bytes: bytes.to_vec() });
         }

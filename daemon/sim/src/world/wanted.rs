@@ -1,10 +1,10 @@
 //! Desired states as dice have them.
 
-use ringbeat_core::policy::desired::{
+use ringbeat_policy::desired::{
     Action, Clone, Colocation, Desired, Group, Kind, Location, Meta, NoQuorumPolicy, Operation, Order,
     Resource,
 };
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::score::Score;
 
 use crate::splitmix::SplitMix;
 

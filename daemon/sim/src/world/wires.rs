@@ -23,7 +23,7 @@ impl Wires {
             wires.one(1, one, 1 << other);
         }
         for link in 0..links {
-            for slot in ringbeat_core::slots::bits(plan.absent[link]) {
+            for slot in ringbeat_cluster::slots::bits(plan.absent[link]) {
                 wires.part(link, 1 << slot);
             }
         }

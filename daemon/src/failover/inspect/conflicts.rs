@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ringbeat_core::failover::inspection::Finding;
-use ringbeat_core::policy::desired::{Desired, Resource, Role};
+use ringbeat_policy::desired::{Desired, Resource, Role};
 
 use crate::address::conflict::find_users;
 use crate::address::wire::mac_text;

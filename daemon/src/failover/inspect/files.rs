@@ -10,7 +10,7 @@ use ringbeat_adapters::orders::agent_of;
 use ringbeat_admin::inspection::{MISSING_FILE, MISSING_INTERFACE};
 use ringbeat_core::failover::inspection::Finding;
 use ringbeat_core::node::controller::place_of;
-use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
+use ringbeat_policy::desired::{Desired, Fence, Kind, Resource};
 
 use crate::carrier::{check_family, check_prefix};
 use crate::failover::Host;

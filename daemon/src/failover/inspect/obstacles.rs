@@ -18,7 +18,7 @@ use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_agents::{Agent, ShippedAgent, check_access, check_account};
 use ringbeat_core::node::controller::place_of;
 use ringbeat_core::node::floating::RoutingEntry;
-use ringbeat_core::policy::desired::{Desired, Kind, NotifyState, Resource, Route, is_link_local};
+use ringbeat_policy::desired::{Desired, Kind, NotifyState, Resource, Route, is_link_local};
 
 use super::files::{file, program_at, taken, ungated};
 use super::ports::PortTable;

@@ -9,7 +9,7 @@ use ringbeat_adapters::orders::agent_of;
 use ringbeat_agents::listeners::{ListenPort, ListenSocket, ServicePorts, listen_sockets};
 use ringbeat_agents::{Agent, Check, Tree};
 use ringbeat_core::failover::Key;
-use ringbeat_core::policy::desired::{Desired, Kind, Resource};
+use ringbeat_policy::desired::{Desired, Kind, Resource};
 
 use crate::failover::Host;
 

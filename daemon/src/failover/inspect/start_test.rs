@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use ringbeat_adapters::looks::error;
 use ringbeat_core::failover::inspection::{Finding, StartTest};
 use ringbeat_core::node::controller::Controller;
-use ringbeat_core::policy::desired::{Desired, ProviderClaim};
+use ringbeat_policy::desired::{Desired, ProviderClaim};
 use tokio::task::LocalSet;
 
 use super::obstacles::obstacles;

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
 use ringbeat_control::{Event, EventRecord};
-use ringbeat_core::policy::desired::{Alert, AlertClass};
+use ringbeat_policy::desired::{Alert, AlertClass};
 
 /// Agents compare it with Pacemaker's versions. 2.0.0 has the variables that are set here.
 const INTERFACE_VERSION: &str = "2.0.0";

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use ringbeat_agents::Script;
 use ringbeat_config::Config;
 use ringbeat_control::EventRecord;
-use ringbeat_core::policy::desired::{ALERTS_MAX, Alert};
+use ringbeat_policy::desired::{ALERTS_MAX, Alert};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{LocalSet, spawn_local};
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use ringbeat_admin::ports::ProbedPort;
-use ringbeat_core::policy::desired::is_link_local;
+use ringbeat_policy::desired::is_link_local;
 
 use super::super::interface::Interface;
 use super::super::interfaces::Interfaces;

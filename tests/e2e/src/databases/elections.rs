@@ -3,7 +3,7 @@
 use std::{cell::Cell, thread, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_core::policy::{desired::Role, status::NodeState};
+use ringbeat_policy::{desired::Role, status::NodeState};
 
 use super::{
     Cluster, Installation, NODES, Page, first,

@@ -18,12 +18,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_core::policy::{
+use ringbeat_lab::{Lab, LabSpec, Node, StartOptions};
+use ringbeat_policy::{
     Status,
     desired::Role,
     status::{NodeState, NodeStatus},
 };
-use ringbeat_lab::{Lab, LabSpec, Node, StartOptions};
 
 use self::writer::Writer;
 use crate::{

@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_core::policy::Score;
 use ringbeat_lab::Lab;
+use ringbeat_policy::Score;
 
 use super::{
     Cluster, Installation, NODES, Page, first,

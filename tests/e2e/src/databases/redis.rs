@@ -1,8 +1,8 @@
 //! Redis. A write counts as acknowledged once `WAIT` has confirmed it for one replica.
 
 use anyhow::{Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::LabSpec;
+use ringbeat_policy::desired::Role;
 
 use super::{
     Cluster, Installation, Page,

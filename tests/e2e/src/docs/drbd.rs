@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use ringbeat_core::policy::desired::Desired;
 use ringbeat_lab::{LabSpec, Node, bench::failover::services::apply};
+use ringbeat_policy::desired::Desired;
 
 use super::text_of;
 use crate::{

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, fs, path::Path, thread, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_core::policy::desired::Role;
 use ringbeat_lab::{Engine, pacemaker::TIMEOUT};
+use ringbeat_policy::desired::Role;
 
 use super::cluster::{Cluster, NODES, without};
 use crate::{

@@ -8,16 +8,16 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::{FailoverPhase, FailoverReport};
-use ringbeat_core::policy::{
-    Status,
-    desired::Role,
-    status::{NodeState, NodeStatus},
-};
 use ringbeat_lab::{
     Lab, LabSpec, Node,
     bench::{failover::services::apply, prober::Answer},
     boottime_ns,
     web::{ask, shop},
+};
+use ringbeat_policy::{
+    Status,
+    desired::Role,
+    status::{NodeState, NodeStatus},
 };
 
 use super::{

@@ -11,8 +11,8 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::FailoverPhase;
-use ringbeat_core::policy::{desired::Role, status::NodeState};
 use ringbeat_lab::{Lab, Node};
+use ringbeat_policy::{desired::Role, status::NodeState};
 
 use super::{
     expect::wait,

@@ -3,11 +3,11 @@
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
-use ringbeat_core::policy::status::NodeState;
 use ringbeat_lab::{
     CorosyncSpec, Engine, Lab, LabSpec, Node, StartOptions,
     pacemaker::{ClusterStatus, TIMEOUT, run},
 };
+use ringbeat_policy::status::NodeState;
 
 use super::{cib::FENCE_AGENT, floating_ip};
 use crate::support::{expect::wait_for, resources::report};

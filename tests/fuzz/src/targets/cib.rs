@@ -1,9 +1,9 @@
 //! A CIB: any bytes are converted to TOML that reads back the same and can be planned for, or refused with a line.
 
-use ringbeat_core::policy::desired::{Desired, Moment};
-use ringbeat_core::policy::plan;
 use ringbeat_import::cib::{Cib, CibOptions};
 use ringbeat_import::decode;
+use ringbeat_policy::desired::{Desired, Moment};
+use ringbeat_policy::plan;
 
 pub(super) fn run(input: &[u8]) {
     let Ok(text) = decode(input, "fuzz.xml") else { return };

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ringbeat_core::discovery::{
+use ringbeat_cluster::discovery::{
     Announcement, Discovery, DiscoveryKey, NodeList, NodeRecord, SETTLE_NS, Stamp, append_tag,
 };
 

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringbeat_cluster::protocol::Versions;
 use ringbeat_common::view::View;
 use ringbeat_core::failover::{
     Config, Ended, Failover, Input, Output, Peer, Version,
     inspection::{self, Inspection, is_of_inspection},
 };
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::plan::Task;
-use ringbeat_core::protocol::Versions;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::plan::Task;
 
 use crate::steps::{put, steps};
 

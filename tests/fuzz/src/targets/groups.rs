@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ringbeat_core::cpg::{Groups, Member, Name, Output, Piece};
+use ringbeat_cluster::cpg::{Groups, Member, Name, Output, Piece};
 
 use crate::steps::{put, steps};
 

@@ -2,8 +2,8 @@
 //!
 //! Each step is a frame: of a peer who knows the key, or of a stranger, who must get nowhere.
 
+use ringbeat_cluster::handshake::{self, Handshake};
 use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind, flags};
-use ringbeat_core::handshake::{self, Handshake};
 use ringbeatd::plane::table::{Outcome, Table};
 use ringbeatd::plane::{FrameKeys, Identity, PlaneLink};
 

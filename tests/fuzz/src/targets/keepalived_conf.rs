@@ -1,8 +1,8 @@
 //! keepalived.conf: any bytes are converted to configurations that can be read back, or refused with a line of the file.
 
 use ringbeat_config::Config;
-use ringbeat_core::policy::desired::Desired;
 use ringbeat_import::{ClusterFacts, Format, ImportError, Imported, InputFile, decode, keepalived};
+use ringbeat_policy::desired::Desired;
 
 pub(super) fn run(input: &[u8]) {
     let Ok(text) = decode(input, "fuzz.conf") else { return };

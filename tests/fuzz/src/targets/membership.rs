@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::sync::OnceLock;
 
+use ringbeat_cluster::limits::CONFIRM_WAIT_NS;
+use ringbeat_cluster::membership::electorate::Standing;
+use ringbeat_cluster::membership::envelope::{MESSAGE_BYTES_MAX, Post, PostKey, PostOffice};
+use ringbeat_cluster::membership::{Config, Input, Membership, NodeConfig, Output, ResourceConfig, Timing};
+use ringbeat_cluster::protocol::Versions;
+use ringbeat_cluster::quorum::Rule;
 use ringbeat_common::view::View;
-use ringbeat_core::limits::CONFIRM_WAIT_NS;
-use ringbeat_core::membership::electorate::Standing;
-use ringbeat_core::membership::envelope::{MESSAGE_BYTES_MAX, Post, PostKey, PostOffice};
-use ringbeat_core::membership::{Config, Input, Membership, NodeConfig, Output, ResourceConfig, Timing};
-use ringbeat_core::protocol::Versions;
-use ringbeat_core::quorum::Rule;
 
 use crate::steps::{put, steps};
 

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use ringbeat_cluster::srp::{Input, Output, Params, Ring};
 use ringbeat_common::view::View;
-use ringbeat_core::srp::{Input, Output, Params, Ring};
 
 use crate::steps::{put, steps};
 

@@ -4,9 +4,9 @@
 //! change that it calls committed is one that it has taken itself, though its disk may still be at the one before.
 
 use bytes::Bytes;
+use ringbeat_cluster::membership::electorate::Electorate;
+use ringbeat_cluster::state::{Change, Config, Input, Outcome, Output, Place, Record, Replica};
 use ringbeat_common::view::View;
-use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::state::{Change, Config, Input, Outcome, Output, Place, Record, Replica};
 
 use crate::steps::{put, steps};
 

@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{Args, ValueEnum, value_parser};
 use ringbeat_control::{Client, FailoverPhase};
-use ringbeat_core::policy::Status;
+use ringbeat_policy::Status;
 use serde::Serialize;
 
 use super::{

@@ -240,7 +240,8 @@ mod tests {
 
     #[test]
     fn packing_is_not_flattered() {
-        let packed = |text: String| ringbeat_core::state::Entry::packed(text.as_bytes()).map(|it| it.len());
+        let packed =
+            |text: String| ringbeat_cluster::state::Entry::packed(text.as_bytes()).map(|it| it.len());
         assert_eq!(packed(text(3)), None);
         let bytes = packed(resources(3)).expect("resources shrink");
         assert!((STATE_BYTES / 5..STATE_BYTES / 3).contains(&bytes), "{bytes}");

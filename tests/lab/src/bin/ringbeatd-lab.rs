@@ -9,8 +9,8 @@
 
 use std::process::ExitCode;
 
+use ringbeat_cluster::protocol::Versions;
 use ringbeat_common::clock::rate_of_ppm;
-use ringbeat_core::protocol::Versions;
 use ringbeatd::protocol::{know_not, play};
 use ringbeatd::sys::clock::skew;
 

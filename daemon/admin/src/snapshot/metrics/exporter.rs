@@ -2,7 +2,7 @@
 
 use prometheus_client::metrics::MetricType;
 use ringbeat_control::{ClusterSnapshot, EdgeState, InstanceState, LinkReport, LinkState, MemberState};
-use ringbeat_core::policy::Score;
+use ringbeat_policy::Score;
 
 use super::native::instances;
 use super::{MetricFamily, SampleWriter, gauge};

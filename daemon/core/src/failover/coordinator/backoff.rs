@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::plan::{Plan, Task};
+
 use crate::failover::message::{Key, Order};
-use crate::policy::plan::{Plan, Task};
 
 /// An action is dispatched so many times without a pause.
 const FREE_ATTEMPTS: u32 = 16;

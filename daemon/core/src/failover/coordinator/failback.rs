@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::{self as policy, Failback, Plan, Status};
+
 use crate::mutation::Mutation;
-use crate::policy::desired::Desired;
-use crate::policy::{self, Failback, Plan, Status};
 
 /// When each failback of the last plan is due, in ns.
 #[derive(Clone, Debug, Default)]
@@ -16,7 +17,7 @@ impl FailbackTimers {
             desired,
             status,
             &|it| self.0.get(it).is_some_and(|due_ns| *due_ns <= now_ns),
-            mutation,
+            mutation.of_policy(),
         )
     }
 

@@ -1,12 +1,13 @@
 //! Which member carries out a fencing, and when a failed one is tried again.
 
+use ringbeat_policy::plan::{Plan, Task};
+use ringbeat_policy::signal::{NodeSignal, SignalKind};
+
 use super::interface::{Outbox, Timer};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Order, Version};
 use crate::failover::status::StatusSource;
 use crate::mutation::Mutation;
-use crate::policy::plan::{Plan, Task};
-use crate::policy::signal::{NodeSignal, SignalKind};
 
 /// The first and the longest pause after `stonith_max_attempts` failures, in s.
 const RETRY_S: (u64, u64) = (5, 60);

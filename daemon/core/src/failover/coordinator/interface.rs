@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 
+use ringbeat_cluster::timers::Timers;
+use ringbeat_policy::desired::Memory;
+
 use crate::failover::interface::Authority;
 use crate::failover::message::{Message, Order};
 use crate::failover::news::News;
 use crate::failover::status::StatusEvent;
 use crate::failover::told::Told;
-use crate::policy::desired::Memory;
-use crate::timers::Timers;
 
 /// What the coordinator reacts to.
 pub(crate) enum CoordinatorInput<'a> {

@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
+use ringbeat_policy::desired::{Action, Desired, NoQuorumPolicy, Role};
+use ringbeat_policy::status::{NodeState, Status};
+
 use crate::failover::status::StatusSource;
-use crate::policy::desired::{Action, Desired, NoQuorumPolicy, Role};
-use crate::policy::status::{NodeState, Status};
 
 /// Narrows what the planner is given.
 pub(super) fn limit_plan<'a>(

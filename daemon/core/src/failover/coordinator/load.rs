@@ -3,11 +3,11 @@
 //! Deliberately not here: which step is next.
 
 use ringbeat_common::limits::NODES_MAX;
+use ringbeat_policy::desired::{Action, Properties};
 
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Key, Order, Record, action_of};
 use crate::failover::status::StatusSource;
-use crate::policy::desired::{Action, Properties};
 
 /// What is under way, and what more may be.
 pub(super) struct Load<'a> {

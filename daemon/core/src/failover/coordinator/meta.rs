@@ -10,12 +10,13 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::{Action, Clone as CloneOf, Kind, Role};
+use ringbeat_policy::plan::{Plan, Step, Task, named};
+use ringbeat_policy::status::{Instance, NodeState, Status};
+
 use crate::failover::catalogue::Catalogue;
 use crate::failover::status::StatusSource;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Clone as CloneOf, Kind, Role};
-use crate::policy::plan::{Plan, Step, Task, named};
-use crate::policy::status::{Instance, NodeState, Status};
 
 pub(super) type Meta = BTreeMap<String, String>;
 

@@ -1,11 +1,12 @@
 //! What a live migration makes a start or a shutdown wait for.
 
+use ringbeat_policy::desired::Action;
+use ringbeat_policy::plan::Task;
+
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Key, Order};
 use crate::failover::status::{StatusSource, ways};
 use crate::mutation::Mutation;
-use crate::policy::desired::Action;
-use crate::policy::plan::Task;
 
 /// The members and resources that have to be probed again before this order.
 ///

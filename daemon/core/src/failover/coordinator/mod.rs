@@ -1,4 +1,4 @@
-//! The coordinator: it plans and dispatches. In Pacemaker it is the DC with its transition engine, and [`policy`](crate::policy) is
+//! The coordinator: it plans and dispatches. In Pacemaker it is the DC with its transition engine, and [`policy`](ringbeat_policy) is
 //! the scheduler.
 //!
 //! It owns the plan and the progress of each step, the timers of grace periods, the choice of the node that fences, and the next
@@ -33,6 +33,10 @@ mod transition;
 
 use std::collections::BTreeSet;
 
+use ringbeat_cluster::timers::Timers;
+use ringbeat_policy::desired::NoQuorumPolicy;
+use ringbeat_policy::plan::{Plan, Task};
+
 use self::fencing::schedule_retry;
 use self::history::HistoryWriter;
 pub(super) use self::interface::{CoordinatorInput, CoordinatorOutput};
@@ -45,9 +49,6 @@ use super::message::{Message, Version};
 use super::news::News;
 use super::status::{ResourceChange, RoutineUpdate, StatusEvent, StatusSource};
 use crate::mutation::Mutation;
-use crate::policy::desired::NoQuorumPolicy;
-use crate::policy::plan::{Plan, Task};
-use crate::timers::Timers;
 
 /// This member's coordinator, elected or not.
 #[derive(Clone, Debug, Default)]

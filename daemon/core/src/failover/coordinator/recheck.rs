@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::policy::desired::{Desired, Losses};
-use crate::policy::status::Status;
+use ringbeat_policy::desired::{Desired, Losses};
+use ringbeat_policy::status::Status;
 
 /// Between plans when nothing happens, in s: as often as the rules of the time may change, and without such rules.
 const RECHECK_S: (u64, u64) = (60, 900);

@@ -9,13 +9,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::Role;
+use ringbeat_policy::plan::{Step, Task};
+use ringbeat_policy::status::{NodeState, Status};
+
 use super::interface::{Outbox, Timer};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Message, Order, StandbyPlan, Successor};
 use crate::failover::status::{PlanState, StatusSource};
-use crate::policy::desired::Role;
-use crate::policy::plan::{Step, Task};
-use crate::policy::status::{NodeState, Status};
 
 /// Addresses in one standby plan. Further ones fail over by an ordinary plan.
 const SUCCESSORS_MAX: usize = 1024;
@@ -175,7 +176,7 @@ fn successors_of(
             status.instances.iter().filter(|it| it.resource == resource && it.role != Role::Stopped);
         active.next().is_some_and(|it| it.node == *name && !it.unleased) && active.next().is_none()
     };
-    let plan = crate::policy::plan(&catalogue.desired, &status);
+    let plan = ringbeat_policy::plan(&catalogue.desired, &status);
     let mut found: BTreeMap<u32, Successor> = BTreeMap::new();
     for (number, Step { task, resource, node, after, .. }) in (0..).zip(&plan.steps) {
         let slot = peers.iter().find(|(_, peer)| peer.name == *node).map(|(slot, _)| *slot);

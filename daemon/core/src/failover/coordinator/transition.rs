@@ -14,6 +14,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::{Action, Fence, NoQuorumPolicy};
+use ringbeat_policy::is_wish;
+use ringbeat_policy::plan::{Placement, Plan, Step, Task};
+use ringbeat_policy::status::{NodeState, Status};
+
 use super::backoff::{ActionBackoff, AttemptCount};
 use super::failback::FailbackTimers;
 use super::fencing::fence_order;
@@ -30,10 +35,6 @@ use crate::failover::news::News;
 use crate::failover::status::{ResourceChange, StatusSource};
 use crate::failover::told::Told;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Fence, NoQuorumPolicy};
-use crate::policy::is_wish;
-use crate::policy::plan::{Placement, Plan, Step, Task};
-use crate::policy::status::{NodeState, Status};
 
 mod orders;
 mod preferences;

@@ -1,6 +1,8 @@
 //! From a dispatched action to its reported result.
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Action, Moment};
+use ringbeat_policy::plan::Task;
 
 use super::Executor;
 use super::interface::ExecutorOutput;
@@ -10,8 +12,6 @@ use crate::failover::message::{
     Ended, Key, Message, Order, Record, Refresh, Update, action_of, higher, short,
 };
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Moment};
-use crate::policy::plan::Task;
 
 impl Executor {
     /// An order of the coordinator, to whomever.

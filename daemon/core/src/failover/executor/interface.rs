@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Action, Resource};
+use ringbeat_policy::signal::SignalChange;
+use ringbeat_policy::status::HardError;
 
 use crate::failover::catalogue::Catalogue;
 use crate::failover::interface::{Act, PreparedStart};
 use crate::failover::message::{ByResource, Ended, Key, Message, Order, Refresh, StandbyPlan};
 use crate::failover::news::News;
-use crate::policy::desired::{Action, Resource};
-use crate::policy::signal::SignalChange;
-use crate::policy::status::HardError;
 
 /// What the executor reacts to. Variants without a comment are explained at [`Input`](crate::failover::Input).
 pub(crate) enum ExecutorInput<'a> {

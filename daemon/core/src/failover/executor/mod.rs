@@ -29,6 +29,7 @@ mod takeover;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::Moment;
 
 pub(super) use self::interface::{ExecutorInput, ExecutorOutput};
 use self::own::Own;
@@ -38,7 +39,6 @@ use super::context::NodeContext;
 use super::interface::PreparedStart;
 use super::message::{Key, Message, Update, short};
 use crate::mutation::Mutation;
-use crate::policy::desired::Moment;
 
 /// This node's executor.
 #[derive(Clone, Debug, Default)]

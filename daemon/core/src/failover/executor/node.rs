@@ -1,6 +1,7 @@
 //! What concerns the node as a whole: views, configurations, attributes, the watchdog and shutdown.
 
 use ringbeat_common::view::View;
+use ringbeat_policy::signal::SignalKind;
 
 use super::Executor;
 use super::interface::ExecutorOutput;
@@ -9,7 +10,6 @@ use crate::failover::context::NodeContext;
 use crate::failover::message::{ByResource, Fact, Key, Message, Record, Standing, Traits, Update, Version};
 use crate::failover::news::News;
 use crate::mutation::Mutation;
-use crate::policy::signal::SignalKind;
 
 impl Executor {
     pub(super) fn begin_view(&mut self, context: &NodeContext) {

@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Action, Fence, Kind, Meta, Moment, OnFail, Resource, Role};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::status::{Failed, Migration};
 
 use super::interface::ExecutorOutput;
 use crate::failover::catalogue::{Catalogue, Shelf, is_migratable, on_fail, operation};
@@ -16,9 +19,6 @@ use crate::failover::interface::Act;
 use crate::failover::message::{
     ByResource, Definition, Ended, Key, Order, Record, Traits, Update, action_of, hear,
 };
-use crate::policy::desired::{Action, Fence, Kind, Meta, Moment, OnFail, Resource, Role};
-use crate::policy::plan::Task;
-use crate::policy::status::{Failed, Migration};
 
 mod attributes;
 mod cleanup;

@@ -1,12 +1,13 @@
 //! The executor's part for primaries that the lease protects; see [`crate::failover::primary`].
 
+use ringbeat_policy::desired::{Action, Moment, Role};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
+
 use super::Executor;
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Key, Order, Update};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Moment, Role};
-use crate::policy::plan::Task;
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 /// The reason of the failure that has a superseded primary restarted.
 const SUPERSEDED: &str =

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Fence, Resource};
 
 use super::Executor;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::interface::PreparedStart;
 use crate::failover::message::{Key, Record, Traits};
-use crate::policy::desired::{Fence, Resource};
 
 impl Executor {
     pub(crate) const fn records(&self) -> &BTreeMap<Key, Record> {

@@ -5,12 +5,13 @@
 //!
 //! A score that the instance's own start has set stays. The start after a fencing would set it again, and no probe does.
 
+use ringbeat_policy::desired::{Action, Role};
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
+
 use super::Executor;
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Ended, Key};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Role};
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 impl Executor {
     /// The gate is shut at the beginning of this view. The node's report follows, so no update is sent.

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Action, Moment, Role};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::score::Score;
+use ringbeat_policy::status::{Failed, HardError, Lock, Migration};
 
 use super::staleness::Staleness;
-use crate::policy::desired::{Action, Moment, Role};
-use crate::policy::plan::Task;
-use crate::policy::score::Score;
-use crate::policy::status::{Failed, HardError, Lock, Migration};
 
 /// What can stand in a message.
 pub(crate) trait Wire: Sized {

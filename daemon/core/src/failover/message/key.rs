@@ -1,7 +1,8 @@
 //! The name of a resource instance.
 
+use ringbeat_policy::plan::named;
+
 use super::codec::wire_struct;
-use crate::policy::plan::named;
 
 /// A resource, or one copy of a globally unique clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,11 +4,11 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use ringbeat_policy::plan::Task;
 
 use super::codec::Wire;
 use super::key::Key;
 use super::version::Version;
-use crate::policy::plan::Task;
 
 /// Something that one node is to do.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,15 +6,16 @@
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 
+use ringbeat_policy::desired::{Action, Failures, Moment, Role};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::score::Score;
+use ringbeat_policy::status::{Failed, HardError, Migration};
+
 use super::codec::wire_struct;
 use super::definition::Definition;
 use super::key::Key;
 use super::order::Order;
 use super::staleness::Staleness;
-use crate::policy::desired::{Action, Failures, Moment, Role};
-use crate::policy::plan::Task;
-use crate::policy::score::Score;
-use crate::policy::status::{Failed, HardError, Migration};
 
 /// How an action on this node ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

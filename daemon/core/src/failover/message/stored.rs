@@ -1,11 +1,11 @@
 //! A report in a file.
 
+use ringbeat_cluster::slots::bits;
 use ringbeat_common::view::View;
 use serde::{Deserialize, Serialize};
 
 use super::node::Standing;
 use super::wire::{Fact, MARKS, Message};
-use crate::slots::bits;
 
 /// The versions that releases have written. The last one is still written, because the previous release reads it.
 const STORED_VERSIONS: [u8; 2] = [7, MARKS];

@@ -6,11 +6,14 @@
 //!          from version 5 on also its hard error; from version 7 on, for each node in it, when it may have rejoined;
 //!          from version 8 on, after each hard error, whether the record is stale, and whether the resource may arrive
 //! ```
-//! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](crate::cpg)'s, nor of the state's, which
+//! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](ringbeat_cluster::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Action, Losses};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::status::Lock;
 
 use super::codec::{Wire, wire_struct};
 use super::definition::Definition;
@@ -19,9 +22,6 @@ use super::node::{Reading, Standing, Traits};
 use super::order::Order;
 use super::record::Record;
 use super::standby::StandbyPlan;
-use crate::policy::desired::{Action, Losses};
-use crate::policy::plan::Task;
-use crate::policy::status::Lock;
 
 const MARK: u8 = 32;
 /// From this version on records have their marks of staleness. Only files have an earlier one.
@@ -379,13 +379,13 @@ pub(crate) const CLEANUPS_MAX: usize = 64;
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use ringbeat_policy::desired::{Moment, Role};
+    use ringbeat_policy::score::Score;
+    use ringbeat_policy::status::{Failed, HardError, Migration};
 
     use super::*;
     use crate::failover::message::Successor;
     use crate::failover::message::Version;
-    use crate::policy::desired::{Moment, Role};
-    use crate::policy::score::Score;
-    use crate::policy::status::{Failed, HardError, Migration};
     use core::net::IpAddr;
 
     fn samples(migration: Option<Migration>) -> Vec<Message> {
@@ -547,9 +547,11 @@ mod tests {
 
     #[test]
     fn others_on_the_ring_speak_of_something_else() {
-        let mut groups = crate::cpg::Groups::new(0);
+        let mut groups = ringbeat_cluster::cpg::Groups::new(0);
         groups.regular(1);
-        let Some(crate::cpg::Output::First { bytes }) = groups.poll_output() else { panic!("a roll") };
+        let Some(ringbeat_cluster::cpg::Output::First { bytes }) = groups.poll_output() else {
+            panic!("a roll")
+        };
         assert!(!is_of_failover(&bytes));
         // The state's kinds are 16 to 19.
         assert!((0..32).all(|kind| !is_of_failover(&[kind])));

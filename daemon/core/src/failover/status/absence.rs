@@ -8,15 +8,15 @@
 use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{NoQuorumPolicy, Properties};
+use ringbeat_policy::status::{NodeState, Status};
+use ringbeat_policy::{BOOT_WAIT_MS, REJOIN_MS, longest_turn_wait_ms};
 
 use super::book::Book;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Fact, Reading};
 use crate::mutation::Mutation;
-use crate::policy::desired::{NoQuorumPolicy, Properties};
-use crate::policy::status::{NodeState, Status};
-use crate::policy::{BOOT_WAIT_MS, REJOIN_MS, longest_turn_wait_ms};
 
 const MS: u64 = 1_000_000;
 /// A node that is lost again within this time of its return is flapping, and its absences add up. In ns.

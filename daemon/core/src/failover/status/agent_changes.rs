@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::status::Status;
+
 use super::book::Book;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Definition, Key, Record, Version};
-use crate::policy::status::Status;
 
 /// Each such resource, with the definitions of its former agent.
 #[derive(Clone, Debug, Default)]

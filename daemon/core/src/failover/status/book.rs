@@ -21,6 +21,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Action, Losses, Moment, Role};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::signal::SignalKind;
+use ringbeat_policy::status::Lock;
 
 use self::absent::Recalled;
 use self::bound::Forgotten;
@@ -31,10 +35,6 @@ use crate::failover::message::{
 };
 use crate::failover::news::News;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Losses, Moment, Role};
-use crate::policy::plan::Task;
-use crate::policy::signal::SignalKind;
-use crate::policy::status::Lock;
 
 mod absent;
 mod bound;

@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ringbeat_policy::plan::Task;
+
 use crate::failover::message::{Key, Order, Record};
-use crate::policy::plan::Task;
 
 /// What was ordered in this view, by the slot of whom it is about.
 #[derive(Clone, Debug, Default)]

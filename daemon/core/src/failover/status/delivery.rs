@@ -1,6 +1,8 @@
 //! The effect of each message on the cluster status. All members apply the messages in the same order.
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::Role;
+use ringbeat_policy::plan::Task;
 
 use super::ClusterStatus;
 use super::book::stale::{RoutineUpdate, mark_refreshed};
@@ -12,8 +14,6 @@ use crate::failover::message::{Fact, Key, Message, Order, Refresh, Staleness, Tr
 use crate::failover::news::News;
 use crate::failover::told::Told;
 use crate::mutation::Mutation;
-use crate::policy::desired::Role;
-use crate::policy::plan::Task;
 
 impl ClusterStatus {
     pub(super) fn deliver(&mut self, from: u8, message: Message, context: &NodeContext, now_ns: u64) {

@@ -8,11 +8,12 @@
 //! gets a change only then, or misses a report, cannot tell which order the others have. It takes a late turn of its own, behind all
 //! agreed ones. A new daemon does the same, and so does a node that has lost its clients together with its peers.
 
+use ringbeat_policy::signal::{NodeSignal, SignalKind};
+use ringbeat_policy::status::Status;
+
 use super::book::Book;
 use crate::failover::context::NodeContext;
 use crate::mutation::Mutation;
-use crate::policy::signal::{NodeSignal, SignalKind};
-use crate::policy::status::Status;
 
 /// The earliest first. Within a rank, the lower id goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

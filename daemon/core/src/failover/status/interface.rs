@@ -1,14 +1,14 @@
 //! The inputs and outputs of the cluster status.
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::Action;
+use ringbeat_policy::plan::Task;
 
 use super::book::stale::RoutineUpdate;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Cleanup, Key, Message, Order, Refresh, StandbyPlan};
 use crate::failover::news::News;
 use crate::failover::told::Told;
-use crate::policy::desired::Action;
-use crate::policy::plan::Task;
 
 /// What changes the cluster status.
 pub(crate) enum StatusInput<'a> {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::desired::Role;
+use ringbeat_policy::plan::Task;
+
 use super::book::Book;
 use crate::failover::message::{Key, Order, Update};
 use crate::failover::told::Told;
-use crate::policy::desired::Role;
-use crate::policy::plan::Task;
 
 /// What the journal remembers.
 #[derive(Clone, Debug, Default)]

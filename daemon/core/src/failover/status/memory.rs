@@ -10,13 +10,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{FENCINGS_MAX, Fence, Fencing, Memory, Moment};
 
 use super::book::{Book, Node};
 use crate::failover::catalogue::{Catalogue, is_past};
 use crate::failover::context::NodeContext;
 use crate::failover::message::{ByResource, CLEANUPS_MAX, Cleanup, Key, Order, Record};
 use crate::mutation::Mutation;
-use crate::policy::desired::{FENCINGS_MAX, Fence, Fencing, Memory, Moment};
 
 /// What is not written down yet.
 #[derive(Clone, Debug, Default)]

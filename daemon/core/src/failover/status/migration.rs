@@ -1,12 +1,13 @@
 //! What both ends of a live migration have to know of it. It is the one action that brings something up on another node than its own.
 //!
-//! Deliberately not here: its steps, and how a new plan goes on with them; that is the [policy](crate::policy)'s.
+//! Deliberately not here: its steps, and how a new plan goes on with them; that is the [policy](ringbeat_policy)'s.
+
+use ringbeat_policy::desired::Action;
+use ringbeat_policy::status::Migration;
 
 use super::book::Book;
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Key, Update};
-use crate::policy::desired::Action;
-use crate::policy::status::Migration;
 
 /// All have reported. A target whose daemon has started anew awaits again what is on its way there: no probe would find it yet.
 /// Returns what this node awaits.

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::Fence;
+use ringbeat_policy::status::{Instance, NodeState, Status};
 
 use super::book::Book;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
-use crate::policy::desired::Fence;
-use crate::policy::status::{Instance, NodeState, Status};
 
 /// Each such resource, with the view of the change.
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,8 @@
 //! Permanent promotion scores: node attributes that outlast a restart, as `crm_master --lifetime forever` writes them.
 
-use crate::policy::desired::Desired;
-use crate::policy::plan::named;
-use crate::policy::status::{Instance, Status};
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::plan::named;
+use ringbeat_policy::status::{Instance, Status};
 
 /// Gives each instance without a transient score the permanent one of its node. An agent's value overrides the configured one.
 pub(super) fn add_permanent_scores(desired: &Desired, status: &mut Status) {

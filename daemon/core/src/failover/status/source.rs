@@ -1,5 +1,8 @@
 //! Read access to the cluster status, for the coordinator and for queries.
 
+use ringbeat_policy::desired::{Fencing, Memory, Moment};
+use ringbeat_policy::status::{Instance, NodeState, Status};
+
 use super::ClusterStatus;
 use super::book::Book;
 use super::book::status::remembered;
@@ -10,8 +13,6 @@ use crate::failover::catalogue::{Catalogue, Shelf};
 use crate::failover::context::NodeContext;
 use crate::failover::message::{Definition, Key, Version};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Fencing, Memory, Moment};
-use crate::policy::status::{Instance, NodeState, Status};
 
 /// The cluster status with the context that is needed to read it.
 #[derive(Clone, Copy)]

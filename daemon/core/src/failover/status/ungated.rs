@@ -3,11 +3,12 @@
 //! The survivor rule rests on the peer's kernel, which reports that its gates are closed. An agent's or systemd's resource has no
 //! gate and runs on. With fencing the peer is fenced first. Without, the resource waits until the peer is back or confirmed off.
 
+use ringbeat_policy::desired::{Desired, NoQuorumPolicy, Properties};
+use ringbeat_policy::status::{NodeState, Status};
+
 use super::book::Book;
 use crate::failover::context::NodeContext;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Desired, NoQuorumPolicy, Properties};
-use crate::policy::status::{NodeState, Status};
 
 pub(super) fn block_ungated(context: &NodeContext, book: &Book, status: &mut Status, desired: &Desired) {
     let cluster: &Properties = &desired.cluster;

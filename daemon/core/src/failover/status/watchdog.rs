@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::Properties;
 
 use super::book::Book;
 use crate::failover::interface::Peer;
 use crate::failover::message::Fact;
 use crate::failover::watchdog::{extension_ms, longer, wait_ns};
 use crate::mutation::Mutation;
-use crate::policy::desired::Properties;
 
 /// Since when lost nodes cannot have a lease.
 #[derive(Clone, Debug, Default)]

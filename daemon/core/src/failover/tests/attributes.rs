@@ -1,9 +1,10 @@
 //! What agents say of nodes, their own and others.
 
+use ringbeat_policy::score::Score;
+use ringbeat_policy::signal::{NodeSignal, SignalChange};
+use ringbeat_policy::status::Status;
+
 use super::*;
-use crate::policy::score::Score;
-use crate::policy::signal::{NodeSignal, SignalChange};
-use crate::policy::status::Status;
 
 const CLONE: &str = "[[clone]]\nname = \"all\"\nof = \"db\"\npromotable = true";
 

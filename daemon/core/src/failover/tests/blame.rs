@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Health};
+use ringbeat_policy::plan::Task;
 
 use super::{Cluster, DUMMY, S};
 use crate::failover::{Ended, Input, Version};
-use crate::policy::desired::{Desired, Health};
-use crate::policy::plan::Task;
 
 /// Answers all that is under way, until nothing is; what was begun.
 fn answer_all(cluster: &mut Cluster, ended: fn(Task) -> Ended) -> BTreeMap<(u8, Task), u32> {

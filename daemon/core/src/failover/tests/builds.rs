@@ -1,7 +1,8 @@
 //! Nodes of another build that cannot read what is wanted, nodes that come and go, and what somebody has started by hand.
 
+use ringbeat_policy::status::NodeStatus;
+
 use super::*;
-use crate::policy::status::NodeStatus;
 
 fn wanted(index: u64, text: &str) -> (Version, Arc<Desired>) {
     (Version { view: View::NONE, index }, Arc::new(toml::from_str(text).expect("TOML")))

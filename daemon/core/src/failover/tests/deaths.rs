@@ -1,9 +1,10 @@
 //! Services that die while they are watched by whoever runs them: no monitor has to find that.
 
+use ringbeat_policy::plan::Task;
+
 use super::single::commit;
 use super::{Cluster, WEB};
 use crate::failover::{Ended, Input, Key};
-use crate::policy::plan::Task;
 
 /// Two nodes, of which the first one has run a service with this `on_fail`.
 fn dead(on_fail: &str) -> Cluster {

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::plan::Task;
+
 use super::single::{address, commit};
 use super::{Cluster, DUMMY, WEB};
 use crate::failover::{Ended, Input, Key};
-use crate::policy::desired::Desired;
-use crate::policy::plan::Task;
 
 /// The node's next daemon, which has found the service before it knows any desired state.
 fn restart(cluster: &mut Cluster, slot: u8) {

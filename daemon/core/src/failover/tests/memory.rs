@@ -1,7 +1,8 @@
 //! Failures and fencings that outlast all who have seen them.
 
+use ringbeat_policy::desired::Failures;
+
 use super::*;
-use crate::policy::desired::Failures;
 
 const MS: u64 = 1_000_000;
 

@@ -1,7 +1,8 @@
 //! Copies of a clone hear of one another, whatever changes meanwhile.
 
+use ringbeat_policy::desired::Action;
+
 use super::*;
-use crate::policy::desired::Action;
 
 const CLONE: &str = "[[clone]]\nname = \"all\"\nof = \"db\"\npromotable = true\nnotify = true";
 
@@ -30,7 +31,7 @@ fn agents_are_told_what_happens_to_their_clone() {
     }
     cluster.turn();
     let (slot, act) = cluster.pending().remove(0);
-    assert_eq!((slot, act.task), (0, Task::NotifyBefore(crate::policy::desired::Action::Promote)));
+    assert_eq!((slot, act.task), (0, Task::NotifyBefore(ringbeat_policy::desired::Action::Promote)));
     let expected = [
         ("clone", "0"),
         ("clone_max", "2"),

@@ -1,10 +1,11 @@
 //! Two nodes of which either goes on alone, and what changes between the lease and fencing.
 
+use ringbeat_policy::desired::Fence;
+use ringbeat_policy::plan::Task;
+
 use super::single::{address, commit};
 use super::{Cluster, DUMMY, WEB};
 use crate::failover::{Ended, Input};
-use crate::policy::desired::Fence;
-use crate::policy::plan::Task;
 
 fn fenced(cluster: &mut Cluster, by: u8, slot: u8, is_dead: bool) {
     cluster.feed(by, Input::Fenced { slot, began: None, is_dead, reason: String::new() });

@@ -81,7 +81,7 @@ fn a_ban_ends_when_the_clock_is_set_past_it() {
     let ban = "[[location]]\nname = 'ban'\nresource = 'db'\nnode = 'n0'\nscore = '-INFINITY'\nexpires = '2090-01-01T00:00:00Z'";
     let mut cluster = Cluster::new(1, &format!("{DUMMY}\n{ban}"));
     assert_eq!(cluster.tasks(), []);
-    cluster.feed(0, Input::Calendar { now: crate::policy::desired::Moment(4_000_000_000) });
+    cluster.feed(0, Input::Calendar { now: ringbeat_policy::desired::Moment(4_000_000_000) });
     cluster.turn();
     assert_eq!(cluster.tasks(), [(0, Task::Start)]);
 }

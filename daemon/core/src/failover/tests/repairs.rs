@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Failures, Moment};
+use ringbeat_policy::plan::Task::{self, Probe, Start, Stop};
 
 use super::{Cluster, DUMMY, S};
 use crate::failover::{Ended, Input, Refresh, Version};
-use crate::policy::desired::{Desired, Failures, Moment};
-use crate::policy::plan::Task::{self, Probe, Start, Stop};
 
 const MAINTENANCE: &str = "[cluster]\nmaintenance_mode = true\n";
 const CHANGED: &str = "parameters = { fake = 'new' }\n";

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::plan::Task;
 
 use super::{Cluster, DUMMY};
 use crate::failover::{Ended, Failover, Input, Key, SavedState, StoredAbsence, StoredReport, Version};
 use crate::mutation::Mutation;
-use crate::policy::desired::Desired;
-use crate::policy::plan::Task;
 
 const DEVICE: &str = "[[fence_device]]\nname = \"power\"\nagent = \"fence_dummy\"\n";
 const UNFENCED: &str = "[cluster]\nstonith_enabled = false\n";

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Role};
+use ringbeat_policy::plan::Task;
 
 use super::{Cluster, WEB};
 use crate::failover::{Ended, Input, Version};
-use crate::policy::desired::{Desired, Role};
-use crate::policy::plan::Task;
 
 /// One address by this name, on the node where it is wanted.
 pub(super) fn address(name: &str, node: &str, ip: &str) -> String {

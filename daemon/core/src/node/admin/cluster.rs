@@ -4,8 +4,15 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringbeat_cluster::protocol;
+use ringbeat_cluster::state::{Standing, StoreCondition};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
+use ringbeat_policy as policy;
+use ringbeat_policy::desired::{
+    Desired, NoQuorumPolicy, OperationKind, OperationPhase, StoredOperation, known_operations,
+};
+use ringbeat_policy::signal::SignalChange;
 use serde::{Deserialize, Serialize};
 
 use super::drill::{self, DrillStep};
@@ -24,13 +31,6 @@ use crate::failover::{Failover, Member, Refresh};
 use crate::mutation::Mutation;
 use crate::node::messages::SilenceOrder;
 use crate::node::restart::RunningState;
-use crate::policy;
-use crate::policy::desired::{
-    Desired, NoQuorumPolicy, OperationKind, OperationPhase, StoredOperation, known_operations,
-};
-use crate::policy::signal::SignalChange;
-use crate::protocol;
-use crate::state::{Standing, StoreCondition};
 
 const MS: u64 = 1_000_000;
 /// A request is cancelled if its node has not confirmed it by then.
@@ -338,7 +338,7 @@ impl AdminMachine {
             facts.may_act() && facts.store.standing == Standing::Settled && !member.is_unconfirmed();
         let known = self.configured.as_deref().zip(facts.machine.status(facts.now_ns));
         let (desired, status) = known.filter(|_| is_ready).ok_or(RefusalReason::NotReady)?;
-        if facts.protocol < operation.least_protocol() {
+        if operation.is_move() && facts.protocol < protocol::MOVES {
             return Err(RefusalReason::OlderRelease);
         }
         if self.journal.active().chain(self.journal.uncommitted()).count() >= ACTIVE_MAX {
@@ -407,7 +407,7 @@ impl AdminMachine {
         let is_ready = self.configured.is_some() && facts.may_act();
         if is_ready {
             // An older coordinator would leave them in the notes, for a later one to carry out.
-            let is_unknown = |it: &StoredOperation| facts.protocol < it.least_protocol();
+            let is_unknown = |it: &StoredOperation| it.is_move() && facts.protocol < protocol::MOVES;
             self.end_all(is_unknown, OperationPhase::Cancelled, facts.now_ns);
             // Two moves of one resource would pull it to two nodes.
             let moves: Vec<StoredOperation> =

@@ -9,17 +9,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::OperationPhase::{
+    Blocked, Cancelled, Done, NotStarted, NotStopped, Requested, Starting, Stopped, Stopping,
+};
+use ringbeat_policy::desired::{Desired, Kind, OperationKind, OperationPhase, Role, StoredOperation};
+use ringbeat_policy::plan::{Plan, Task};
+use ringbeat_policy::scene::{holders, is_promotable, settle};
+use ringbeat_policy::signal::{DrillScripts, NodeSignal, SignalKind};
+use ringbeat_policy::status::Status;
+
 use super::phases::PhaseClock;
 use super::{AdminProgress, ClusterFacts, FailureReason, HostAction, RefusalReason, WaitReason};
 use crate::mutation::Mutation;
-use crate::policy::desired::OperationPhase::{
-    Blocked, Cancelled, Done, NotStarted, NotStopped, Requested, Starting, Stopped, Stopping,
-};
-use crate::policy::desired::{Desired, Kind, OperationKind, OperationPhase, Role, StoredOperation};
-use crate::policy::plan::{Plan, Task};
-use crate::policy::scene::{holders, is_promotable, settle};
-use crate::policy::signal::{DrillScripts, NodeSignal, SignalKind};
-use crate::policy::status::Status;
 
 const SECOND: u64 = 1_000_000_000;
 /// The resources have to run for so long.
@@ -242,7 +243,7 @@ impl DrillStep<'_> {
                     .iter()
                     .filter_map(|operation| operation.timeout_ms)
                     .chain(whole.claim().map(|claim| claim.timeout_ms));
-                let default_ms = whole.default_timeout_ms(crate::policy::desired::Action::Stop, true);
+                let default_ms = whole.default_timeout_ms(ringbeat_policy::desired::Action::Stop, true);
                 own_ms.fold(self.configured.cluster.operation_timeout_ms.unwrap_or(default_ms), u64::max)
             });
         // A demotion, a stop, a start and a promotion.

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::desired::{OperationPhase, StoredOperation};
+
 use super::Requester;
-use crate::policy::desired::{OperationPhase, StoredOperation};
 
 /// A phase waits so long for its commit, in ns. Without that wait, the next coordinator would repeat the phase before.
 const PHASE_WAIT_NS: u64 = 2_000_000_000;

@@ -1,8 +1,9 @@
 //! A key rotation. After a reload the node takes the steps by itself; with `ringbeat key` the administrator does.
 
+use ringbeat_cluster::detector::PeerState;
+use ringbeat_cluster::keyring::{Held, KeyRotation, Step};
+
 use super::{AdminOperation, HostAction, OperationName, WaitReason};
-use crate::detector::PeerState;
-use crate::keyring::{Held, KeyRotation, Step};
 use crate::mutation::Mutation;
 use crate::node::supervisor::Supervisor;
 

@@ -1,10 +1,11 @@
 //! A change of nodes: the order of its host steps, how far it is, and which version its node configuration gets.
 
+use ringbeat_cluster::membership::electorate::Tenure;
+use ringbeat_cluster::membership::joint::{Stage, Underway};
+use ringbeat_cluster::slots::bits;
+
 use super::{AdminOperation, HostAction, HostStep, OperationName, WaitReason};
-use crate::membership::electorate::Tenure;
-use crate::membership::joint::{Stage, Underway};
 use crate::node::supervisor::Supervisor;
-use crate::slots::bits;
 
 /// The nodes that a change concerns, as sets of slots.
 #[derive(Clone, Copy, Debug, Default)]

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_policy::desired::{Desired, Fence, OperationKind, OperationPhase, Role, StoredOperation};
+use ringbeat_policy::hold::ResourceHold;
+use ringbeat_policy::plan::{Plan, Task};
+use ringbeat_policy::status::{Instance, NodeState, Status};
+
 use super::{AdminProgress, FailureReason, HostAction, WaitReason};
 use crate::failover::Member;
-use crate::policy::desired::{Desired, Fence, OperationKind, OperationPhase, Role, StoredOperation};
-use crate::policy::hold::ResourceHold;
-use crate::policy::plan::{Plan, Task};
-use crate::policy::status::{Instance, NodeState, Status};
 
 /// A phase is given up when no action has run for so long, in ns.
 const PHASE_TIMEOUT_NS: u64 = 60_000_000_000;
@@ -125,7 +126,7 @@ impl<'a> TargetResources<'a> {
             instances.any(|it| it.role == Role::Unpromoted && it.failed.is_none() && self.is_online(it))
         };
         let would_demote = |desired: &Desired| {
-            let mut steps = crate::policy::plan(desired, self.status).steps.into_iter();
+            let mut steps = ringbeat_policy::plan(desired, self.status).steps.into_iter();
             steps.any(|step| step.task == Task::Demote && step.resource.is_some_and(|name| self.has(&name)))
         };
         idle_ns < SCORE_WAIT_NS

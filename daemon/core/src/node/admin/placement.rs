@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::policy::desired::{Desired, OperationPhase, StoredOperation};
-use crate::policy::plan::{Plan, Task};
-use crate::policy::scene::{holders, is_cloned, settle};
-use crate::policy::status::Status;
+use ringbeat_policy::desired::{Desired, OperationPhase, StoredOperation};
+use ringbeat_policy::plan::{Plan, Task};
+use ringbeat_policy::scene::{holders, is_cloned, settle};
+use ringbeat_policy::status::Status;
 
 /// Notes where the resources run that a restart is going to stop or demote, so that they return there.
 pub fn plan_restart(mut operation: StoredOperation, desired: &Desired, status: &Status) -> StoredOperation {
@@ -49,11 +49,11 @@ fn during(operation: &StoredOperation, phase: OperationPhase, desired: &Desired)
 #[cfg(test)]
 mod tests {
     use OperationPhase::{Done, Starting, Stopping};
+    use ringbeat_policy::desired::{OperationKind, Role};
+    use ringbeat_policy::scene::beginning;
+    use ringbeat_policy::score::Score;
 
     use super::*;
-    use crate::policy::desired::{OperationKind, Role};
-    use crate::policy::scene::beginning;
-    use crate::policy::score::Score;
 
     const CONFIGURATION: &str = "
         resource = [{ name = 'db', kind = 'ocf', agent = 'pacemaker:Stateful' },

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_policy::desired::{OperationPhase, StoredOperation};
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
+
 use super::cluster::ClusterFacts;
 use super::journal::OperationJournal;
 use crate::mutation::Mutation;
-use crate::policy::desired::{OperationPhase, StoredOperation};
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 /// How long a quorate cluster that starts waits for its other nodes. Resources that start without them may move when they join.
 const JOIN_WAIT_NS: u64 = 30_000_000_000;

@@ -1,6 +1,6 @@
 //! Requests, and what becomes of them. A `u64` is a set of slots.
 
-use crate::state::Standing;
+use ringbeat_cluster::state::Standing;
 
 /// What an administrator asks of the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]

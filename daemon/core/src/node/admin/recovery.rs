@@ -1,10 +1,11 @@
 //! A recovery declares all absent nodes off, or none. It is local, and needs no majority.
 
+use ringbeat_cluster::state::{Short, Standing, StoreCondition};
+
 use super::{
     AdminOperation, AdminProgress, ClusterFacts, FailureReason, HostAction, HostStep, OperationName,
     RecoveryCause, RefusalReason, WaitReason,
 };
-use crate::state::{Short, Standing, StoreCondition};
 
 /// For the view that has quorum, and for the disk, in ns.
 const TIMEOUT_NS: u64 = 10_000_000_000;

@@ -1,9 +1,10 @@
 //! `resource refresh`. Its state is in the members' records, so it outlasts the command and the coordinator.
 
+use ringbeat_policy as policy;
+use ringbeat_policy::plan::Task;
+
 use super::{AdminProgress, ClusterFacts, RefusalReason, WaitReason};
 use crate::failover::Refresh;
-use crate::policy;
-use crate::policy::plan::Task;
 
 pub(super) fn checked(
     name: Option<&str>,

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringbeat_policy::desired::{Action, Desired, Fence, Resource};
+use ringbeat_policy::status::Instance;
+
 use crate::failover::inspection::{Question, ResourceReload};
 use crate::failover::{Ended, Failover, Key};
-use crate::policy::desired::{Action, Desired, Fence, Resource};
-use crate::policy::status::Instance;
 
 /// Why an instance has not reloaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

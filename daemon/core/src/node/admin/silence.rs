@@ -13,18 +13,18 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{
+    Desired, Fence, Kind, NoQuorumPolicy, OperationKind, OperationPhase, Resource, StoredOperation,
+};
+use ringbeat_policy::plan::{Plan, Task};
+use ringbeat_policy::scene::{carry_out, holders, is_promotable, settle};
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind, SilenceStage};
+use ringbeat_policy::status::{NodeState, Status};
 
 use super::{ClusterFacts, RefusalReason};
 use crate::failover::watchdog_wait_ms;
 use crate::mutation::Mutation;
 use crate::node::messages::SilenceOrder;
-use crate::policy::desired::{
-    Desired, Fence, Kind, NoQuorumPolicy, OperationKind, OperationPhase, Resource, StoredOperation,
-};
-use crate::policy::plan::{Plan, Task};
-use crate::policy::scene::{carry_out, holders, is_promotable, settle};
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind, SilenceStage};
-use crate::policy::status::{NodeState, Status};
 
 const MS: u64 = 1_000_000;
 /// The longest silence, in ms.
@@ -76,7 +76,7 @@ pub fn plan_silence(
     for silent in lost.nodes.iter_mut().filter(|known| known.name == node) {
         (silent.state, silent.unreachable_ms) = (NodeState::Unclean, Some(0));
     }
-    let takeover: Plan = crate::policy::plan(&protected, &lost);
+    let takeover: Plan = ringbeat_policy::plan(&protected, &lost);
     let is_fenced: bool = takeover.steps.iter().any(|step| step.task == Task::Fence);
     if is_fenced && !takeover.waits.iter().any(|wait| wait.defers_fencing) {
         return refuse(format!("{node} would be fenced at once"));

@@ -2,9 +2,10 @@
 //!
 //! Without that, the next coordinator would stop the resources again.
 
+use ringbeat_policy::desired::StoredOperation;
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
+
 use crate::failover::Member;
-use crate::policy::desired::StoredOperation;
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 pub(super) fn changed_signals(ahead: &[StoredOperation], member: Member<'_>) -> Vec<SignalChange> {
     let signal_of = |operation: &StoredOperation| {

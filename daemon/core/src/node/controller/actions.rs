@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::{Fence, Kind};
+use ringbeat_policy::desired::{OnFail, Resource};
+use ringbeat_policy::plan::Task;
+
 use crate::failover::on_death;
 use crate::failover::{Act, Ended, Key, Timeout};
-use crate::policy::desired::{Fence, Kind};
-use crate::policy::desired::{OnFail, Resource};
-use crate::policy::plan::Task;
 
 /// An action between its dispatch and its end.
 #[derive(Clone, Debug)]
@@ -137,9 +138,9 @@ mod tests {
     use std::sync::Arc;
 
     use ringbeat_common::view::View;
+    use ringbeat_policy::desired::Role;
 
     use super::*;
-    use crate::policy::desired::Role;
 
     #[test]
     fn only_an_action_that_still_waits_is_late() {

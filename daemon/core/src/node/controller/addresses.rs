@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Fence, Kind, Resource};
+use ringbeat_policy::plan::Task;
 
 use crate::failover::{Act, Ended, Failover, Key, PreparedStart, known_as};
 use crate::node::floating::scope;
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState};
-use crate::policy::desired::{Desired, Fence, Kind, Resource};
-use crate::policy::plan::Task;
 
 /// The ids of orders that belong to no action. Actions are numbered from 1.
 pub(super) const OPEN: u64 = 0;

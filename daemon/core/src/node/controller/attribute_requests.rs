@@ -5,13 +5,13 @@
 //! A failing tool would not do, because agents ignore its exit code or retry without end.
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::Role;
+use ringbeat_policy::plan::Task;
 
 use super::attributes::AttributeScope;
 use super::{Controller, Output};
 use crate::failover::{Act, Ended, InstanceState};
 use crate::mutation::Mutation;
-use crate::policy::desired::Role;
-use crate::policy::plan::Task;
 
 /// The longest wait for a change that need not be confirmed, in ns. Clients of the control socket wait no longer either.
 const WAIT_NS: u64 = 4_000_000_000;
@@ -270,8 +270,9 @@ impl Controller {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_policy::desired::Action;
+
     use super::*;
-    use crate::policy::desired::Action;
 
     const TASKS: [Task; 7] = [
         Task::Probe,

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use ipnet::IpNet;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::signal::{FaultyPort, NodeSignal, SignalChange, SignalKind};
+use ringbeat_policy::utilization;
 
 use super::attribute_requests::AttributeChange;
 use super::checks::{CheckResult, CheckStep};
 use super::ledger::Ledger;
 use super::{Controller, Output};
 use crate::failover::Input;
-use crate::policy::desired::Desired;
-use crate::policy::signal::{FaultyPort, NodeSignal, SignalChange, SignalKind};
-use crate::policy::utilization;
 
 /// Routing errors leave room for other signals.
 const ROUTING_ERRORS_MAX: usize = 64;

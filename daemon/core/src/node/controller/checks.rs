@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::policy::desired::{Desired, Reach, Track};
-use crate::policy::signal::SignalKind;
+use ringbeat_policy::desired::{Desired, Reach, Track};
+use ringbeat_policy::signal::SignalKind;
 
 /// A check that is repeated until it is stopped.
 #[derive(Clone, Debug, PartialEq)]

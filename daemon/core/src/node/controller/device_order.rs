@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::desired::{Desired, FenceDevice};
 use serde::{Deserialize, Serialize};
-
-use crate::policy::desired::{Desired, FenceDevice};
 
 /// What a fence agent is asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, FenceDevice};
 use serde::{Deserialize, Serialize};
 
 use super::device_order::{DeviceAction, DeviceJob, DeviceOrder};
 use super::power_off::PowerOffCheck;
 use super::power_on::{PowerOn, PowerOnRetries};
 use crate::fencing::{Act, Answer, Fate, Fencer, Step};
-use crate::policy::desired::{Desired, FenceDevice};
 
 /// A power-on by hand waits so long for the members to cancel their tests of the device, in ns.
 const TESTS_END_NS: u64 = 200_000_000;

@@ -1,4 +1,4 @@
-//! Floating IPs that fail during a [hold](crate::policy::hold), as when a switch restarts.
+//! Floating IPs that fail during a [hold](ringbeat_policy::hold), as when a switch restarts.
 //!
 //! No plan recovers them, and they return by themselves. A failure that stayed on record would restart their dependents when the
 //! hold ends, so they are checked until they work again.

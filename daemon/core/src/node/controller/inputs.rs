@@ -1,5 +1,8 @@
 //! The controller's inputs, and the part that takes each.
 
+use ringbeat_cluster::state::StoreCondition;
+use ringbeat_policy::desired::Moment;
+
 use super::{
     ActionResult, AttributeRequest, ClaimResult, Controller, DeviceJob, FenceMethod, RunningAction, place_of,
 };
@@ -9,8 +12,6 @@ use crate::fencing::Answer;
 use crate::mutation::Mutation;
 use crate::node::messages::ToController;
 use crate::node::restart::LoadedConfiguration;
-use crate::policy::desired::Moment;
-use crate::state::StoreCondition;
 
 /// The supervisor's permission to begin holds for so long, in ns. An action that was queued or stalled for longer asks again.
 const PERMISSION_NS: u64 = 100_000_000;

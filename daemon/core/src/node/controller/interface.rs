@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringbeat_policy::desired::{Desired, Fence, NotifyScript, NotifyState, Resource};
+
 use super::attribute_requests::AttributeRefusal;
 use super::checks::Check;
 use super::claims::{ClaimEvent, ClaimRun};
@@ -13,7 +15,6 @@ use crate::failover::{Act, Ended, Key, Peer, StoredReport, Told};
 use crate::node::admin::{ReloadOrder, ReloadResults};
 use crate::node::messages::{ToReplication, ToSupervisor};
 use crate::node::restart::RunningState;
-use crate::policy::desired::{Desired, Fence, NotifyScript, NotifyState, Resource};
 
 /// The nodes of one node configuration.
 #[derive(Clone, Debug, Default)]

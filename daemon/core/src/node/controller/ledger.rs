@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringbeat_cluster::limits::STATE_TEXT_MAX;
+use ringbeat_cluster::state::Standing;
+use ringbeat_policy::desired::{Desired, Memory, Notes, OperationKind, OperationPhase, StoredOperation};
+use ringbeat_policy::status::HardError;
+
 use crate::failover::{Ended, Key, Version};
-use crate::limits::STATE_TEXT_MAX;
 use crate::node::admin::{Requester, SILENCE_END_REASON, SILENCE_REASON};
-use crate::policy::desired::{Desired, Memory, Notes, OperationKind, OperationPhase, StoredOperation};
-use crate::policy::status::HardError;
-use crate::state::Standing;
 
 /// The longest wait for the disks, in ns. Clients of the control socket wait no longer either.
 const WAIT_NS: u64 = 4_000_000_000;

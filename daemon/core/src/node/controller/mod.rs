@@ -42,7 +42,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::state::StoreCondition;
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Fence, Kind, Moment, Resource};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::signal::{DrillScripts, NodeSignal, SignalChange, SignalKind};
+use ringbeat_policy::status::HardError;
 
 use self::actions::Actions;
 pub use self::actions::{DeathPolicy, RunningAction, brings_up, timeout_ms_of};
@@ -87,13 +93,7 @@ use super::messages::{
 };
 use super::restart::{LoadedConfiguration, RunningState};
 use crate::failover::{self, Act, Beginning, Ended, Failover, Input, Key, Told, Version};
-use crate::membership::choice::bits;
 use crate::mutation::Mutation;
-use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
-use crate::policy::plan::Task;
-use crate::policy::signal::{DrillScripts, NodeSignal, SignalChange, SignalKind};
-use crate::policy::status::HardError;
-use crate::state::StoreCondition;
 
 /// The machine of the failover thread.
 pub struct Controller {

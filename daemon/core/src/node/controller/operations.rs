@@ -1,5 +1,8 @@
 //! Connects the [administrative operations](crate::node::admin) to the planner, the ledger and fencing.
 
+use ringbeat_cluster::slots::bits;
+use ringbeat_policy::status::Instance;
+
 use super::{Controller, Output};
 use crate::failover::inspection::{Question, ResourceReload};
 use crate::failover::{Input, Key, Version};
@@ -9,8 +12,6 @@ use crate::node::admin::{
     RefusalReason, Requester,
 };
 use crate::node::messages::{ToReplication, ToSupervisor};
-use crate::policy::status::Instance;
-use crate::slots::bits;
 
 impl Controller {
     /// Begins an operation. Without a requester, only checks that it could begin, and then says that it is done.

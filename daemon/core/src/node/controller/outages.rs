@@ -7,11 +7,12 @@
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::Kind;
+
 use super::actions::DeathPolicy;
 use super::addresses::place_of;
 use crate::failover::{Act, Failover, Key};
 use crate::node::messages::{AddressError, AddressState};
-use crate::policy::desired::Kind;
 
 /// Between two looks at the interfaces, in ns.
 const LOOK_NS: u64 = 100_000_000;

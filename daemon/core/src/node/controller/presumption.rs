@@ -1,12 +1,13 @@
 //! `availability_first`: when this node may presume its silent peer down.
 
+use ringbeat_cluster::limits::LISTEN_NS;
+use ringbeat_cluster::membership::TieDemand;
+use ringbeat_policy::desired::{NoQuorumPolicy, Properties};
+use ringbeat_policy::signal::{NodeSignal, PortFault, SignalKind};
+
 use super::Output;
 use crate::failover::Member;
-use crate::limits::LISTEN_NS;
-use crate::membership::TieDemand;
 use crate::node::messages::ToSupervisor;
-use crate::policy::desired::{NoQuorumPolicy, Properties};
-use crate::policy::signal::{NodeSignal, PortFault, SignalKind};
 
 /// The gateways are lost once none has answered for so long, in ns.
 const GATEWAY_LOSS_NS: u64 = 1_000_000_000;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::Desired;
 
 use super::{Controller, FenceDevices, Ledger, NodeNames, Notifications, RunningAction};
 use crate::failover::{Failover, Version};
-use crate::policy::desired::Desired;
 
 impl Controller {
     /// The coordinator's machine.

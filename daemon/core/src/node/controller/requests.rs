@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use ringbeat_cluster::slots::bits;
+use ringbeat_cluster::state::Standing;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::plan::Task;
+
 use super::ledger::PendingCleanup;
 use super::survival::RecoveryError;
 use super::{Controller, Output};
 use crate::failover::Input;
 use crate::fencing::Fate;
 use crate::mutation::Mutation;
-use crate::policy::desired::Desired;
-use crate::policy::plan::Task;
-use crate::slots::bits;
-use crate::state::Standing;
 
 /// Why a request is refused. The strings are the names of nodes.
 #[derive(Debug, thiserror::Error)]

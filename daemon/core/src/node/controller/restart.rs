@@ -4,19 +4,19 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringbeat_cluster::state::Place;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::signal::FaultyPort;
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind, SignalLifetime};
 use serde::{Deserialize, Serialize};
 
 use super::claims::SavedBudget;
 use super::devices::SavedDevices;
 use super::{Controller, InheritedAddress, Output, StartupWaits, place_of};
 use crate::failover::{Authority, Input, Key, Version};
-use crate::mutation::Mutation;
+use crate::mutation::{ClusterMutation, Mutation};
 use crate::node::floating::AddressOptions;
 use crate::node::restart::{CheckState, Inheritance, LeftResource, RestartState, RunningState};
-use crate::policy::desired::Desired;
-use crate::policy::signal::FaultyPort;
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind, SignalLifetime};
-use crate::state::Place;
 
 /// What a graceful restart keeps of the controller's own parts. Releases before 0.5.0 neither write nor read it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -88,7 +88,8 @@ impl Controller {
 
     pub(super) fn run_startup(&mut self) {
         // A node that served alone before a graceful restart does not wait again.
-        let waits = !self.presumption.may_presume && self.mutation != Mutation::PresumedAtOnce;
+        let waits = !self.presumption.may_presume
+            && self.mutation != Mutation::Cluster(ClusterMutation::PresumedAtOnce);
         let others =
             if self.mutation == Mutation::HeardIgnored { 0 } else { self.machine.member().authority().heard };
         let is_alone = self.view.members | others == 1 << self.config.own

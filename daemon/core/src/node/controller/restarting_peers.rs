@@ -3,7 +3,7 @@
 //! A kernel cannot accept a daemon that has just started, so the view with that daemon may lack the restarting node. The members that
 //! hear the node say so, and the coordinator does not fence it meanwhile.
 
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 /// The time that a node has to join after its restart.
 const JOIN_NS: u64 = 1_000_000_000;

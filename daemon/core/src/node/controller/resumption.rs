@@ -8,15 +8,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringbeat_policy::desired::{Fence, Kind, Resource};
+use ringbeat_policy::hold::ResourceHold;
+use ringbeat_policy::plan::Task;
 use serde::{Deserialize, Serialize};
 
 use super::{Controller, place_of};
 use crate::failover::{Ended, Input, Key};
-use crate::mutation::Mutation;
+use crate::mutation::{Mutation, PolicyMutation};
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState};
-use crate::policy::desired::{Fence, Kind, Resource};
-use crate::policy::hold::ResourceHold;
-use crate::policy::plan::Task;
 
 const RETRY_NS: u64 = 100_000_000;
 
@@ -96,8 +96,8 @@ impl Controller {
         let held = self.held_addresses().filter(|(key, resource, _)| {
             // The configuration may have given the resource another address, which this node has never held.
             let is_held = resource.address().is_some_and(|it| self.machine.member().may_hold(key, it));
-            let is_maintained: bool =
-                self.machine.member().is_maintained() && self.mutation != Mutation::AddressNotRestored;
+            let is_maintained: bool = self.machine.member().is_maintained()
+                && self.mutation != Mutation::Policy(PolicyMutation::AddressNotRestored);
             is_held
                 && ResourceHold::of(&resource.meta, is_maintained).is_some()
                 && self.resumptions.pending.values().all(|it| it.key != **key)

@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::desired::{Action, Desired, OnFail, Role};
+use ringbeat_policy::hold::ResourceHold;
+use ringbeat_policy::status::{Instance, Status};
+
 use super::Controller;
 use crate::failover::{Failover, Input, Key};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Desired, OnFail, Role};
-use crate::policy::hold::ResourceHold;
-use crate::policy::status::{Instance, Status};
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The pause before the first new attempt, and the longest one, in ns.
@@ -129,9 +130,10 @@ impl Controller {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_policy::desired::Moment;
+    use ringbeat_policy::status::HardError;
+
     use super::*;
-    use crate::policy::desired::Moment;
-    use crate::policy::status::HardError;
 
     #[test]
     fn the_administrator_s_word_stands() {

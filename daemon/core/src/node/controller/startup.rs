@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use ringbeat_cluster::limits::PEER_WAIT_NS;
+use ringbeat_policy::desired::Desired;
+
 use crate::failover::Version;
-use crate::limits::PEER_WAIT_NS;
-use crate::policy::desired::Desired;
 
 /// A new daemon waits so long for a committed configuration, in ns. Healthy nodes need some milliseconds.
 const COMMIT_WAIT_NS: u64 = 1_000_000_000;

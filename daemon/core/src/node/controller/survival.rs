@@ -2,11 +2,11 @@
 //!
 //! Membership decides whether it does go on.
 
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::state::{Short, Standing, StoreCondition};
 use ringbeat_common::view::View;
 
-use crate::membership::choice::bits;
 use crate::node::messages::ToSupervisor;
-use crate::state::{Short, Standing, StoreCondition};
 
 #[derive(Debug, Default)]
 pub(super) struct Survival {

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_cluster::slots::bits;
+use ringbeat_cluster::state::Standing;
+use ringbeat_policy::unplanned_turn_wait_ms;
+
 use super::Controller;
 use crate::failover::Version;
 use crate::node::admin::migration::{EngineState, MigrationOverride, TakeoverFacts};
-use crate::policy::unplanned_turn_wait_ms;
-use crate::slots::bits;
-use crate::state::Standing;
 
 impl Controller {
     /// None without a configuration. `report_of` gives another member's report by its slot.

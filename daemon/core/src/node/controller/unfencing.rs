@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Fence, FenceDevice};
+use ringbeat_policy::plan::Task;
 
 use super::actions::Actions;
 use super::device_order::{DeviceAction, DeviceJob, DeviceOrder};
 use crate::failover::{Failover, Key};
 use crate::fencing::{Access, Act, Answer, NodeCondition, Unfencer};
-use crate::policy::desired::{Desired, Fence, FenceDevice};
-use crate::policy::plan::Task;
 
 /// A start on a fenced node waits so long for the next stop of a stale resource, in ns.
 const STOPS_NS: u64 = 3_000_000_000;

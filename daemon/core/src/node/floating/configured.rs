@@ -4,11 +4,12 @@
 
 use core::net::IpAddr;
 
+use ringbeat_cluster::membership::{self, choice::bits, row::Row};
+
 use super::backoff::Backoff;
 use super::interface::{AddressEvent, Attach, ConfiguredAddress, Host, Output};
 use super::lifecycle::{Lifecycle, Outcome};
 use super::record::{FloatingIp, Kind, Phase};
-use crate::membership::{self, choice::bits, row::Row};
 use crate::mutation::Mutation;
 use crate::node::messages::AddressError;
 use crate::node::supervisor::{self, GateChange, Supervisor};

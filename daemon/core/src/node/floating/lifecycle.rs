@@ -6,6 +6,8 @@
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use ringbeat_policy::desired::{MigrationPhase, is_link_local};
+
 use super::announcements::{Claims, Schedule, Turn};
 use super::interface::{
     Addition, AddressEvent, Command, Host, Output, Placement, Presence, Removal, Report, Ticket, VirtualMac,
@@ -16,7 +18,6 @@ use super::verification::Verification;
 use super::{MS, SECOND, scope};
 use crate::mutation::Mutation;
 use crate::node::messages::ToController;
-use crate::policy::desired::{MigrationPhase, is_link_local};
 
 /// The pause before a command that has failed is repeated.
 const RETRY_NS: u64 = 100 * MS;

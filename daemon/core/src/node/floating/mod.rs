@@ -22,6 +22,7 @@ use core::net::IpAddr;
 use ipnet::IpNet;
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_common::maps::Desired as GateEntry;
+use ringbeat_policy::desired::MigrationPhase;
 
 use self::configured::ConfiguredList;
 use self::connectivity::Connectivity;
@@ -40,7 +41,6 @@ pub use self::routes::{AddressOptions, RoutingEntry};
 use super::controller::InheritedAddress;
 use super::supervisor::Supervisor;
 use crate::mutation::Mutation;
-use crate::policy::desired::MigrationPhase;
 
 const MS: u64 = 1_000_000;
 const SECOND: u64 = 1000 * MS;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 use ringbeat_common::limits::{DESIRED_MAX, SERVICE_GATE};
 use ringbeat_common::maps::Desired as GateEntry;
+use ringbeat_policy::desired::MigrationPhase;
 
 use super::interface::{AddressEvent, Attach, Host, Output};
 use super::lifecycle::{Lifecycle, Outcome};
@@ -17,7 +18,6 @@ use super::standby::StandbySet;
 use super::{THREAD_EXITED, scope};
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState, ToController};
 use crate::node::supervisor;
-use crate::policy::desired::MigrationPhase;
 
 /// What becomes of an order that has not failed.
 enum Progress {

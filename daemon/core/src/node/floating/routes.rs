@@ -3,8 +3,9 @@
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::{Desired, MigrationPhase, Resource, Route, RoutingRule, Value, is_link_local};
+
 use super::scope;
-use crate::policy::desired::{Desired, MigrationPhase, Resource, Route, RoutingRule, Value, is_link_local};
 
 /// An entry in the kernel's tables that follows an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,8 +9,7 @@ use core::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_common::maps::Desired as GateEntry;
-
-use crate::policy::desired::is_link_local;
+use ringbeat_policy::desired::is_link_local;
 
 /// The first 16 bits of a scoped address. No host forms an address in this corner of fe80::/10.
 const PREFIX: u128 = 0xfebf << 112;

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
+use ringbeat_cluster::membership::Membership;
 use ringbeat_common::lease::{self, Whole};
 use ringbeat_common::limits::SERVICE_GATE;
 
 use super::gates::serves;
 use super::interface::{Kernel, Output};
 use crate::failover::Beginning;
-use crate::membership::Membership;
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState, ToController};
 
 /// The controller's requests that have no answer yet.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::event::Event as KernelEvent;
 use ringbeat_common::lease::{self, Ballot, Installation, PROMISE_QUARTERS, Whole, Words};
 use ringbeat_common::limits::{ADDRESSES_MAX, LEASE_MAX_NS, SERVICE_GATE};
@@ -9,7 +10,6 @@ use ringbeat_common::view::View;
 
 use super::interface::{GateChange, Kernel, Output, ViewEvent};
 use crate::failover::has_lease;
-use crate::membership::choice::bits;
 use crate::mutation::Mutation;
 
 /// The time between two changes of the kernel's address table, in ns. A BPF program that has read the table has ended by then.

@@ -1,9 +1,10 @@
 //! Follows which nodes are heard, and reports that to the controller.
 
+use ringbeat_cluster::detector::PeerState;
+use ringbeat_cluster::slots::bits;
+
 use super::{Kernel, Output, Supervisor};
-use crate::detector::PeerState;
 use crate::node::messages::ToController;
-use crate::slots::bits;
 
 impl Supervisor {
     /// The nodes that have announced their shutdown, and that the controller still counts as running.

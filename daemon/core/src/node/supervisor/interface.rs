@@ -1,6 +1,13 @@
 //! The supervisor's configuration, inputs and outputs, and the kernel memory that it works on.
 
 use ipnet::IpNet;
+use ringbeat_cluster::detector;
+use ringbeat_cluster::handshake;
+use ringbeat_cluster::keyring::Held;
+use ringbeat_cluster::membership;
+use ringbeat_cluster::quorum::{Standing, Verdict};
+use ringbeat_cluster::state::StoreRole;
+use ringbeat_cluster::told::Told;
 use ringbeat_common::event::Event as KernelEvent;
 use ringbeat_common::frame::Frame;
 use ringbeat_common::lease::{self, Installation, Whole, Words};
@@ -9,12 +16,7 @@ use ringbeat_common::view::View;
 
 use super::reload::PreviousConfig;
 use super::watchdog::{WatchdogAction, WatchdogConfig};
-use crate::keyring::Held;
 use crate::node::messages::{AddressOrder, ToController, ToReplication, ToSupervisor};
-use crate::quorum::{Standing, Verdict};
-use crate::state::StoreRole;
-use crate::told::Told;
-use crate::{detector, handshake, membership};
 
 /// The memory that the supervisor shares with the kernel; as [`Words`], the lease table.
 ///

@@ -18,6 +18,13 @@ mod watchdog;
 
 use std::collections::VecDeque;
 
+use ringbeat_cluster::detector::{self, Detector, PeerState};
+use ringbeat_cluster::handshake::{self, Handshake};
+use ringbeat_cluster::keyring::{self, Held, Keyring};
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::membership::{self, Adopted, Announcement, Membership, NOBODY};
+use ringbeat_cluster::quorum::Verdict;
+use ringbeat_cluster::told::ToldKind;
 use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::lease::{self, Whole};
 use ringbeat_common::limits::{GATES_MAX, NODES_MAX};
@@ -36,15 +43,8 @@ use self::watchdog::{Conditions, Watchdog};
 pub use self::watchdog::{WatchdogAction, WatchdogConfig};
 use super::floating::is_connectivity_message;
 use super::messages::{ToController, ToReplication, ToSupervisor, ViewStatus};
-use crate::detector::{self, Detector, PeerState};
 use crate::failover::has_lease;
-use crate::handshake::{self, Handshake};
-use crate::keyring::{self, Held, Keyring};
-use crate::membership::choice::bits;
-use crate::membership::{self, Adopted, Announcement, Membership, NOBODY};
-use crate::mutation::Mutation;
-use crate::quorum::Verdict;
-use crate::told::ToldKind;
+use crate::mutation::{ClusterMutation, Mutation};
 
 /// The longest time between two rounds, in ns. Peers report a daemon as stalled only after much longer.
 pub const ROUND_NS: u64 = 20_000_000;
@@ -108,9 +108,9 @@ impl Supervisor {
         now_ns: u64,
     ) -> Self {
         let own = config.membership.own;
-        let mut detector =
-            Detector::mutated(&config.detector, mutation).with_blip_timeout(config.blip_timeout_ns);
-        let mut handshake = Handshake::mutated(&config.handshake, mutation);
+        let mut detector = Detector::mutated(&config.detector, mutation.of_cluster())
+            .with_blip_timeout(config.blip_timeout_ns);
+        let mut handshake = Handshake::mutated(&config.handshake, mutation.of_cluster());
         let is_done = startup.handover.is_some()
             && lease::installed(kernel).config() == config.membership.config_version as u32;
         config.previous.take_if(|_| is_done);
@@ -556,7 +556,9 @@ impl Supervisor {
         let waits = self.membership.waits_for_promises();
         // The addresses come first, because clients wait for them.
         self.gates.install((view, &ballot, own), (owned, keeps, waits), kernel, &mut self.outputs);
-        if ballot.has_quorum(view.members) && self.mutation != Mutation::ContinuityAssumed {
+        if ballot.has_quorum(view.members)
+            && self.mutation != Mutation::Cluster(ClusterMutation::ContinuityAssumed)
+        {
             self.continuity.install(view.members, |slots| ballot.has_quorum(slots));
         }
         let status = ViewStatus {
@@ -687,5 +689,5 @@ fn membership_of(
         ..config.membership.clone()
     };
     let terms = config.previous.as_ref().map(|previous| previous.terms.clone());
-    Membership::with_terms(membership, terms, mutation).with_blip_timeout(config.blip_timeout_ns)
+    Membership::with_terms(membership, terms, mutation.of_cluster()).with_blip_timeout(config.blip_timeout_ns)
 }

@@ -1,10 +1,11 @@
 //! What the supervisor's thread may read of it.
 
+use ringbeat_cluster::detector::Detector;
+use ringbeat_cluster::handshake::Handshake;
+use ringbeat_cluster::keyring::Keyring;
+use ringbeat_cluster::membership::Membership;
+
 use super::{Gate, Supervisor};
-use crate::detector::Detector;
-use crate::handshake::Handshake;
-use crate::keyring::Keyring;
-use crate::membership::Membership;
 
 impl Supervisor {
     /// The slots of the other configured nodes.

@@ -1,9 +1,10 @@
 //! A new node configuration for a running supervisor. `docs/design/membership.md` has the argument.
 
+use ringbeat_cluster::detector::LinkTimes;
+use ringbeat_cluster::membership::electorate::Electorate;
+use ringbeat_cluster::membership::{self, ReloadError, ViewTerms};
+
 use super::{Config, Kernel, Output, Supervisor};
-use crate::detector::LinkTimes;
-use crate::membership::electorate::Electorate;
-use crate::membership::{self, ReloadError, ViewTerms};
 use crate::node::controller::Roster;
 use crate::node::messages::{ToController, ToReplication};
 

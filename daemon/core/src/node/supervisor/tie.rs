@@ -1,9 +1,9 @@
-//! What the [tie-breaking vote](crate::membership::TieStanding) of two nodes reads from the lease table, and changes there.
+//! What the [tie-breaking vote](ringbeat_cluster::membership::TieStanding) of two nodes reads from the lease table, and changes there.
 
+use ringbeat_cluster::membership;
 use ringbeat_common::lease;
 
 use super::{Kernel, Supervisor, gates};
-use crate::membership;
 
 impl Supervisor {
     /// The lease table has the vote of the previous daemon, so nothing has to be saved for a graceful restart.

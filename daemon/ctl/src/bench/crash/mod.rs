@@ -13,7 +13,7 @@ use ringbeat_admin::measure::FailureStamps;
 use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::span::Span;
 use ringbeat_control::admin::{Operation, OperationCause, OperationReport, OperationState};
-use ringbeat_core::policy::scene::holders;
+use ringbeat_policy::scene::holders;
 
 use self::plan::CrashPlan;
 use self::report::CrashReport;

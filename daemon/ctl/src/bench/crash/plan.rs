@@ -11,8 +11,8 @@ use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_control::admin::{AdminAction, Operation};
 use ringbeat_control::{ClusterSnapshot, HealthLevel};
 use ringbeat_core::node::admin::{RefusalReason, SILENCE_MAX_MS, plan_silence, silence_protection_ms};
-use ringbeat_core::policy::desired::{Desired, Fence, OperationKind, StoredOperation};
-use ringbeat_core::policy::scene::holders;
+use ringbeat_policy::desired::{Desired, Fence, OperationKind, StoredOperation};
+use ringbeat_policy::scene::holders;
 use serde::Serialize;
 
 use super::super::refusal;

@@ -2,10 +2,10 @@
 
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::span::Span;
+use ringbeat_cluster::quorum::Voters;
 use ringbeat_control::admin::{Operation, OperationCause, OperationState};
 use ringbeat_control::{InstanceState, QuorumNode, QuorumReport, StateReport, StoreState};
-use ringbeat_core::policy::{Plan, Task};
-use ringbeat_core::quorum::Voters;
+use ringbeat_policy::{Plan, Task};
 use serde::Deserialize;
 
 use super::NodeSelection;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringbeat_config::{CONFIG_PATH, Config};
 use ringbeat_control::{QuorumReport, ReloadReport, StoreState, code};
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 use serde::Deserialize;
 
 use super::super::error::{ErrorKind, SetupError};

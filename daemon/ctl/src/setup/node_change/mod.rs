@@ -16,10 +16,10 @@ pub(crate) mod timeout;
 use std::path::Path;
 use std::time::Duration;
 
+use ringbeat_cluster::slots::bits;
 use ringbeat_config::{CONFIG_PATH, Config, KeyChange, Port};
 use ringbeat_control::{ChangedKey, MemberState, QuorumReport, ReloadReport};
 use ringbeat_core::node::admin::{self, HostAction, HostStep, LeaverError};
-use ringbeat_core::slots::bits;
 use serde::Serialize;
 
 use self::edit::NodeListEdit;

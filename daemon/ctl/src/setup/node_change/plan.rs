@@ -1,11 +1,11 @@
 //! Works out a change of nodes, and refuses one that is unsafe or could not complete. Pure.
 
+use ringbeat_cluster::membership::VoterOverlap;
+use ringbeat_cluster::quorum::Voters;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::{CONFIG_PATH, Config, Node, NodeAddress, Port};
 use ringbeat_control::{ChangedKey, QuorumReport};
-use ringbeat_core::membership::VoterOverlap;
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::quorum::Voters;
+use ringbeat_policy::desired::Desired;
 use serde::Serialize;
 
 use super::super::error::{ErrorKind, SetupError};

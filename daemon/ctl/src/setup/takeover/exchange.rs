@@ -14,8 +14,8 @@ use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::migration::{
     EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStep,
 };
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Kind, Migration, MigrationPhase};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Kind, Migration, MigrationPhase};
 
 use super::hosts::EngineHosts;
 use super::presence::CommandPresence;

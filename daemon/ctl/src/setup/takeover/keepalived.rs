@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use ringbeat_admin::former_engine::keepalived::{self, DUMP, START};
 use ringbeat_admin::former_engine::record;
 use ringbeat_core::node::admin::migration::{EngineKind, TakeoverStage};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::Resource;
-use ringbeat_core::policy::scene::{holders, settle};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::Resource;
+use ringbeat_policy::scene::{holders, settle};
 
 use super::hosts::EngineHosts;
 use super::{ClusterState, FormerEngine, refusal};

@@ -8,7 +8,7 @@ use ringbeat_control::admin::{self, AdminAction};
 use ringbeat_control::{FencingOutcome, StoreState};
 use ringbeat_core::failover::inspection::TakeoverQuery;
 use ringbeat_core::node::admin::migration::ResourceOwner;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use super::refusal;
 use crate::cluster::{Cluster, POLL_INTERVAL};

@@ -14,9 +14,9 @@ use ringbeat_admin::former_engine::TakeoverAnswer;
 use ringbeat_admin::outlook::{Outlook, short_list};
 use ringbeat_admin::span::Span;
 use ringbeat_core::node::admin::migration::{EngineKind, ResourceOwner};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Kind};
-use ringbeat_core::policy::scene::{holders, is_cloned};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, Kind};
+use ringbeat_policy::scene::{holders, is_cloned};
 use serde::Serialize;
 
 use self::exchange::EngineExchange;

@@ -9,8 +9,8 @@ use ringbeat_admin::replacement::handler_bans;
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::shell::quoted;
 use ringbeat_core::node::admin::migration::{EngineKind, TakeoverStage};
-use ringbeat_core::policy::desired::{Desired, Kind, Meta};
 use ringbeat_import::cib::{Cib, CibOptions};
+use ringbeat_policy::desired::{Desired, Kind, Meta};
 
 use super::hosts::{EngineHosts, REVOKED};
 use super::{ClusterState, FormerEngine, refusal};

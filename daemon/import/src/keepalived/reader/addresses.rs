@@ -1,7 +1,7 @@
 //! The lines of `virtual_ipaddress`, `virtual_routes` and `virtual_rules`.
 
 use ipnet::IpNet;
-use ringbeat_core::policy::desired::{Route, RoutingRule};
+use ringbeat_policy::desired::{Route, RoutingRule};
 
 use super::{ENTRIES_MAX, Reader, too_large};
 use crate::error::ImportError;

@@ -2,7 +2,7 @@
 
 use std::collections::btree_map::Entry;
 
-use ringbeat_core::policy::desired::Track;
+use ringbeat_policy::desired::Track;
 
 use super::{ENTRIES_MAX, Reader, too_large};
 use crate::error::{ImportError, Location};

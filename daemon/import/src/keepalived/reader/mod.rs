@@ -11,7 +11,7 @@ mod values;
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::policy::desired::{NotifyScript, NotifyState};
+use ringbeat_policy::desired::{NotifyScript, NotifyState};
 
 use super::keys::unconverted;
 use super::model::{NodeConfig, Notify, NotifyFifo, SyncGroup, Tracked};

@@ -1,6 +1,6 @@
 //! `track_file`: a check that fails while the file holds a number other than 0.
 
-use ringbeat_core::policy::desired::Track;
+use ringbeat_policy::desired::Track;
 
 use super::Reader;
 use crate::error::ImportError;

@@ -1,8 +1,8 @@
 //! What goes wrong, and when: a scenario is drawn from a seed, and everything in it heals before its end.
 
+use ringbeat_cluster::detector::LinkTimes;
+use ringbeat_cluster::mutation::Mutation;
 use ringbeat_common::margin::MarginRule;
-use ringbeat_core::detector::LinkTimes;
-use ringbeat_core::mutation::Mutation;
 
 use crate::adversaries::detector::invariants::Promise;
 use crate::adversaries::detector::machine::{DAMPING, MS, Plan};

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_cluster::detector::{Damping, EdgeState, PeerState};
+use ringbeat_cluster::told::{Told, ToldKind, UpCause};
 use ringbeat_common::limits::SILENCE_DEADLINES;
-use ringbeat_core::detector::{Damping, EdgeState, PeerState};
-use ringbeat_core::told::{Told, ToldKind, UpCause};
 
 use crate::adversaries::detector::machine::{Effect, LOOP_NS, MS, STALL_NS};
 use crate::adversaries::detector::world::{LATCH_MAX_NS, Packet, World};

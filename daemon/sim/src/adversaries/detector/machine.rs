@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
+use ringbeat_cluster::detector::{Damping, LinkTimes};
+use ringbeat_cluster::limits::HELLO_INTERVAL_NS;
+use ringbeat_cluster::mutation::Mutation;
+use ringbeat_cluster::told::Told;
 use ringbeat_common::frame::{Frame, flags};
 use ringbeat_common::maps::latch;
-use ringbeat_core::detector::{Damping, LinkTimes};
-use ringbeat_core::limits::HELLO_INTERVAL_NS;
-use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::supervisor::{Input, Output, Supervisor};
-use ringbeat_core::told::Told;
 
 use crate::clock::Skewed;
 use crate::kernel::{Broken, Kernel};
@@ -143,7 +143,7 @@ impl Machine {
         config.detector.links.clone_from(&plan.links);
         (config.detector.daemon_stall_ns, config.detector.damping, config.handshake.merge_ns) =
             (STALL_NS, DAMPING, HELLO_INTERVAL_NS);
-        let supervisor = Supervisor::new(config, startup(), &mut kernel, plan.mutation, now_ns);
+        let supervisor = Supervisor::new(config, startup(), &mut kernel, plan.mutation.into(), now_ns);
         let mut daemon = Daemon { supervisor, inbox: VecDeque::new(), notices: VecDeque::new() };
         (self.kernel, self.is_leaving) = (Some(kernel), false);
         for (link, up) in (0..).zip(&self.own_links) {

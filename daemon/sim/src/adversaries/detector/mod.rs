@@ -12,7 +12,7 @@ mod world;
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::mutation::Mutation;
+use ringbeat_cluster::mutation::Mutation;
 
 use crate::adversaries::detector::faults::Scenario;
 use crate::adversaries::detector::world::World;

@@ -4,8 +4,8 @@ mod world;
 
 use std::collections::BTreeSet;
 
-use ringbeat_core::discovery::{Announcement, Discovery, DiscoveryError, NodeList};
-use ringbeat_core::mutation::Mutation;
+use ringbeat_cluster::discovery::{Announcement, Discovery, DiscoveryError, NodeList};
+use ringbeat_cluster::mutation::Mutation;
 
 use self::world::{World, record};
 

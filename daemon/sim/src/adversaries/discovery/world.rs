@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ringbeat_core::discovery::{Announcement, Discovery, DiscoveryKey, NodeList, NodeRecord};
-use ringbeat_core::mutation::Mutation;
+use ringbeat_cluster::discovery::{Announcement, Discovery, DiscoveryKey, NodeList, NodeRecord};
+use ringbeat_cluster::mutation::Mutation;
 
 use crate::splitmix::SplitMix;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::state::{Entry, Origin, Outcome, Place, Record};
+use ringbeat_cluster::membership::electorate::Electorate;
+use ringbeat_cluster::state::{Entry, Origin, Outcome, Place, Record};
 
 /// Somebody was told that a state is committed.
 #[derive(Clone, Copy, Debug)]

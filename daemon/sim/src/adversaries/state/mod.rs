@@ -10,7 +10,7 @@ mod plan;
 mod rings;
 mod world;
 
-use ringbeat_core::mutation::Mutation;
+use ringbeat_cluster::mutation::Mutation;
 
 use crate::adversaries::state::invariants::Broken;
 use crate::adversaries::state::plan::Plan;

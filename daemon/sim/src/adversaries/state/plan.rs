@@ -1,6 +1,6 @@
 //! What a history is like.
 
-use ringbeat_core::membership::electorate::Electorate;
+use ringbeat_cluster::membership::electorate::Electorate;
 
 use crate::adversaries::state::rings::NODES;
 use crate::splitmix::SplitMix;

@@ -9,12 +9,12 @@ mod faults;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use ringbeat_common::view::View;
-use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::mutation::Mutation;
-use ringbeat_core::state::{
+use ringbeat_cluster::membership::electorate::Electorate;
+use ringbeat_cluster::mutation::Mutation;
+use ringbeat_cluster::state::{
     Change, Config, Input, Origin, Outcome, Output, Place, Record, Replica, Short, Standing,
 };
+use ringbeat_common::view::View;
 
 use self::faults::Fence;
 use crate::adversaries::state::log::{Answer, Commit, Log};

@@ -1,7 +1,7 @@
 //! Advice works: an administrator who repairs only what `doctor` names, and types only its commands, gets an OK on every node.
 
 use ringbeat_admin::doctor::{Finding, Health};
-use ringbeat_core::membership::choice::bits;
+use ringbeat_cluster::membership::choice::bits;
 
 use super::IncidentHistory;
 use super::causes::TrueCause;

@@ -2,8 +2,8 @@
 
 use ringbeat_admin::event_log::complete;
 use ringbeat_admin::why::{Change, HistoryQuery, caveat};
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_control::EventRecord;
-use ringbeat_core::membership::choice::bits;
 
 use super::IncidentHistory;
 use super::incidents::{Incident, IncidentKind};

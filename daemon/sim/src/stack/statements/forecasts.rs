@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_control::{LossForecast, LossOutcome};
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::FENCE_TURN_MS;
-use ringbeat_core::policy::desired::{OperationPhase, Resource};
+use ringbeat_policy::FENCE_TURN_MS;
+use ringbeat_policy::desired::{OperationPhase, Resource};
 
 use super::IncidentHistory;
 use super::causes::TrueCause;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use ringbeat_adapters::node::NodeInput;
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::state::Standing;
 use ringbeat_core::failover::Key;
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::Score;
-use ringbeat_core::policy::desired::{Desired, Location, Node};
-use ringbeat_core::state::Standing;
+use ringbeat_policy::Score;
+use ringbeat_policy::desired::{Desired, Location, Node};
 
 use super::IncidentHistory;
 use super::causes::TrueCause;

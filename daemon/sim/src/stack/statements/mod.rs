@@ -15,7 +15,7 @@ mod incidents;
 use std::sync::Arc;
 
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_policy::desired::Desired;
 
 use self::causes::TrueCause;
 use self::incidents::{Incident, IncidentKind};
@@ -244,7 +244,7 @@ macro_rules! refuted {
         $(
             #[test]
             fn $test() {
-                assert_caught(stringify!($promise), 3000, |number| history(number, Mutation::$mutation).0);
+                assert_caught(stringify!($promise), 3000, |number| history(number, crate::mutations::$mutation.into()).0);
             }
         )*
     };

@@ -9,8 +9,8 @@ mod runs;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_core::failover::Key;
-use ringbeat_core::membership::choice::bits;
 
 use self::runs::{AgentRun, KnownStatus};
 use super::plan::MS;

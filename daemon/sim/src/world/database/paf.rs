@@ -5,8 +5,8 @@
 
 use ringbeat_core::failover::Act;
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::policy::desired::{Action, Notes};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Action, Notes};
+use ringbeat_policy::plan::Task;
 
 use super::runs::{KnownStatus, SCORE, Step, node_name, notified_nodes};
 use crate::world::World;

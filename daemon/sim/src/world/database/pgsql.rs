@@ -4,8 +4,8 @@
 //! its synchronous replica is gone, and then commits without it. Replicas elect one of them only while they see no primary.
 
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::{Action, Notes};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Action, Notes};
+use ringbeat_policy::plan::Task;
 
 use super::runs::{KnownStatus, SCORE, Step, node_name, notified_nodes};
 use crate::world::World;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use ringbeat_adapters::node::{JobOwner, NodeInput};
 use ringbeat_agents::{Attribute, AttributeCall, Report, Scope};
 use ringbeat_core::failover::{Act, Key};
-use ringbeat_core::policy::desired::{Action, Notes, Role};
-use ringbeat_core::policy::plan::Task;
-use ringbeat_core::policy::status::{NodeState, Status};
+use ringbeat_policy::desired::{Action, Notes, Role};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::status::{NodeState, Status};
 
 use super::paf::PafStep;
 use super::pgsql::PgsqlStep;

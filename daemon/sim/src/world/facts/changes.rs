@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringbeat_core::failover::Key;
-use ringbeat_core::policy::desired::{
+use ringbeat_policy::desired::{
     Desired, Fence, Location, Meta, OperationKind, Properties, Resource, StoredOperation,
 };
 

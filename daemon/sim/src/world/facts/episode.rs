@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy};
+use ringbeat_policy::desired::{Desired, NoQuorumPolicy};
 
 use super::changes::ChangeScope;
 use super::holds::has_holds;

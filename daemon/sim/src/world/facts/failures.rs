@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringbeat_core::policy::desired::{Action, Desired, OnFail, Role};
+use ringbeat_policy::desired::{Action, Desired, OnFail, Role};
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Failure {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_cluster::slots::bits;
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::{Action, Desired, Node, Resource};
-use ringbeat_core::policy::plan::Task;
-use ringbeat_core::slots::bits;
+use ringbeat_policy::desired::{Action, Desired, Node, Resource};
+use ringbeat_policy::plan::Task;
 
 use crate::world::World;
 use crate::world::plan::MS;

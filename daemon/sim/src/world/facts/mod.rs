@@ -12,8 +12,8 @@ pub(crate) mod ports;
 
 use std::sync::Arc;
 
-use ringbeat_core::policy::desired::{Desired, StoredOperation};
-use ringbeat_core::state::Place;
+use ringbeat_cluster::state::Place;
+use ringbeat_policy::desired::{Desired, StoredOperation};
 
 pub(crate) use self::episode::Episode;
 pub(crate) use self::failures::{Failures, related};

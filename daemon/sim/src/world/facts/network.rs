@@ -1,7 +1,7 @@
 //! Which daemons run, and which of them can hear and join each other.
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::maps::latch;
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::state_files::DurableFile;
 
 use crate::world::World;

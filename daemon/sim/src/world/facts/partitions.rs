@@ -1,6 +1,6 @@
 //! Which sets of nodes may provide service, by the quorum rules of the manual.
 
-use ringbeat_core::membership::choice::bits;
+use ringbeat_cluster::membership::choice::bits;
 
 use crate::world::World;
 use crate::world::plan::MS;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use ringbeat_cluster::slots::bits;
 use ringbeat_core::node::floating::SHARED_OUTAGE_WAIT_NS;
-use ringbeat_core::slots::bits;
 
 use crate::world::World;
 use crate::world::plan::MS;

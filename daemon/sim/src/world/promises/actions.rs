@@ -2,7 +2,7 @@
 
 use ringbeat_core::failover::{Act, Key};
 use ringbeat_core::node::controller::brings_up;
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::plan::Task;
 
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;

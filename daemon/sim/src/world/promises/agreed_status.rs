@@ -6,9 +6,9 @@ use std::sync::Arc;
 use ringbeat_common::view::View;
 use ringbeat_core::failover::Version;
 use ringbeat_core::node::controller::Controller;
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Moment};
-use ringbeat_core::policy::status::{Instance, NodeState};
+use ringbeat_policy::Status;
+use ringbeat_policy::desired::{Desired, Moment};
+use ringbeat_policy::status::{Instance, NodeState};
 
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;

@@ -5,9 +5,9 @@
 
 use std::net::IpAddr;
 
+use ringbeat_cluster::slots::bits;
 use ringbeat_core::node::floating::SHARED_OUTAGE_WAIT_NS;
-use ringbeat_core::policy::desired::{Desired, Fence};
-use ringbeat_core::slots::bits;
+use ringbeat_policy::desired::{Desired, Fence};
 
 use super::floating::holders;
 use super::timely::lacks_state;

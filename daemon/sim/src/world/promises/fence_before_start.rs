@@ -2,8 +2,8 @@
 //! it: that one is fenced first.
 
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::{Fence, Role};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Fence, Role};
+use ringbeat_policy::plan::Task;
 
 use crate::invariants::Broken;
 use crate::world::World;

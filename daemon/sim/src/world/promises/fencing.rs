@@ -1,9 +1,9 @@
 //! Fencing leaves one side of a partition running, and a failure that outlasts a reboot disturbs only its own node.
 
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::plan::Task;
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::Desired;
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::score::Score;
 
 use crate::invariants::Broken;
 use crate::world::World;

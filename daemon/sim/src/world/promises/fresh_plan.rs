@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
 use ringbeat_core::failover::{Act, Key, PreparedStart};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::plan::Task;
 
 use crate::invariants::Broken;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringbeat_core::failover::Key;
-use ringbeat_core::policy::desired::{Desired, Fence, Resource, Role};
+use ringbeat_policy::desired::{Desired, Fence, Resource, Role};
 
 use super::timely::servers;
 use crate::exemptions::Exemption;
@@ -14,7 +14,7 @@ use crate::world::machine::Gate;
 
 /// The configurations by which a node may act.
 pub(crate) fn configurations(world: &World, slot: u8) -> impl Iterator<Item = &Desired> {
-    let peers = ringbeat_core::slots::bits(world.facts.network.heard[usize::from(slot)] | 1 << slot);
+    let peers = ringbeat_cluster::slots::bits(world.facts.network.heard[usize::from(slot)] | 1 << slot);
     let heads = peers.filter_map(|peer| world.upper.machines[usize::from(peer)].record.history.head());
     let stored = heads.filter_map(|entry| world.upper.story.value(&entry.change.value));
     stored.chain(&world.facts.episode.replaced).map(|desired| &**desired).chain(world.facts.desired())

@@ -1,7 +1,7 @@
 //! One resource does not delay another. `timely` cannot see that, because each action of any agent renews its deadline.
 
-use ringbeat_core::policy::desired::Resource;
-use ringbeat_core::slots::bits;
+use ringbeat_cluster::slots::bits;
+use ringbeat_policy::desired::Resource;
 
 use crate::invariants::Broken;
 use crate::world::World;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringbeat_core::node::admin::AdminRequest;
-use ringbeat_core::policy::desired::{OperationPhase, StoredOperation};
+use ringbeat_policy::desired::{OperationPhase, StoredOperation};
 
 use crate::invariants::Broken;
 use crate::world::World;

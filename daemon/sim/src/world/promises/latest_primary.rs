@@ -2,10 +2,10 @@
 //!
 //! The clients are where the primary's floating IP was started last, whichever agent holds it.
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_core::failover::{Act, Key};
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::desired::{Kind, Role};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Kind, Role};
+use ringbeat_policy::plan::Task;
 
 use super::timely::servers;
 use crate::invariants::Broken;

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::{Desired, Fence, Kind, Meta, PlacementStrategy};
-use ringbeat_core::policy::plan::Task;
-use ringbeat_core::policy::score::Score;
+use ringbeat_policy::desired::{Desired, Fence, Kind, Meta, PlacementStrategy};
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::score::Score;
 
 use super::clients;
 use super::single_active::{NOTICE_NS, is_availability_first};

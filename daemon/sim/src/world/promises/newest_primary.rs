@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringbeat_core::failover::Key;
-use ringbeat_core::policy::desired::Role;
+use ringbeat_policy::desired::Role;
 
 use super::single_active::is_unprotected;
 use crate::invariants::Broken;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringbeat_core::node::controller::Controller;
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::plan::Task;
 
 use crate::invariants::Broken;
 

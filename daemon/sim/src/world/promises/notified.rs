@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::desired::{NotifyState, Resource};
+use ringbeat_cluster::membership::choice::bits;
+use ringbeat_policy::desired::{NotifyState, Resource};
 
 use super::floating::holders;
 use crate::exemptions::Exemption;

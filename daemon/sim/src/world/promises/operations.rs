@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_cluster::keyring::Held;
+use ringbeat_cluster::slots::bits;
 use ringbeat_core::failover::{Act, Key};
-use ringbeat_core::keyring::Held;
 use ringbeat_core::node::admin::{
     AdminOperation, AdminProgress, AdminRequest, OperationName, WaitReason, change_progress,
 };
-use ringbeat_core::policy::desired::{OperationPhase, Resource};
-use ringbeat_core::policy::plan::Task;
-use ringbeat_core::slots::bits;
+use ringbeat_policy::desired::{OperationPhase, Resource};
+use ringbeat_policy::plan::Task;
 
 use super::single_active::NOTICE_NS;
 use crate::invariants::Broken;

@@ -1,10 +1,10 @@
 //! Once nothing goes wrong any more, the last desired state is known to all, and all that it wants runs, can be reached, and
 //! runs nowhere else.
 
+use ringbeat_cluster::state::Standing;
 use ringbeat_core::failover::{Failover, Key};
 use ringbeat_core::node::admin::OperationName;
-use ringbeat_core::policy::desired::{Desired, Kind, Role};
-use ringbeat_core::state::Standing;
+use ringbeat_policy::desired::{Desired, Kind, Role};
 
 use crate::world::World;
 

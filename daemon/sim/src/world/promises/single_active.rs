@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ringbeat_core::failover::Key;
-use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
+use ringbeat_policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
 
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;

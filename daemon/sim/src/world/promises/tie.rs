@@ -1,11 +1,11 @@
 //! The tie-breaking vote of two nodes. While one node has a lease by itself, the other has none. A node that has been the only one
 //! to serve keeps its gates open when it loses its peer.
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::lease::{self, Words as _};
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_core::failover::has_lease;
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::desired::NoQuorumPolicy;
+use ringbeat_policy::desired::NoQuorumPolicy;
 
 use super::single_active::is_availability_first;
 use crate::invariants::Broken;

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::lease::{self, Words as _};
 use ringbeat_core::failover::{Key, watchdog_wait_ms};
-use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::admin::silence_protection_ms;
-use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, Role};
-use ringbeat_core::policy::{BOOT_WAIT_MS, FENCE_TURN_MS};
+use ringbeat_policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, Role};
+use ringbeat_policy::{BOOT_WAIT_MS, FENCE_TURN_MS};
 
 use super::single_active::{is_availability_first, keeps_resources};
 use super::{clients, floating, held, notified, operations};

@@ -1,8 +1,8 @@
 //! What must not happen in a history whose only faults are graceful restarts, clean shutdowns or short outages.
 
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::{Fence, NotifyState};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_policy::desired::{Fence, NotifyState};
+use ringbeat_policy::plan::Task;
 
 use super::single_active::NOTICE_NS;
 use crate::invariants::Broken;

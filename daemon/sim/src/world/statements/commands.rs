@@ -10,12 +10,12 @@ use ringbeat_admin::doctor::{self, Finding, Health, NodeCheck};
 use ringbeat_admin::readiness::MembershipFacts;
 use ringbeat_admin::snapshot::{self, NodeSample, SnapshotInputs, witness};
 use ringbeat_admin::why::{self, Change, HistoryQuery, NodeHistory};
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_control::{
     Bpf, ClusterSnapshot, DaemonState, DatapathHook, DatapathReport, EdgeReport, EventRecord, FindingReport,
     InspectionReport, LeaseReport, LinkReport, LinkState, Mode, PeerReport, PeerStanding, Quantiles,
     QuorumNode, QuorumReport, Realtime, RingReport, RingState, StateReport, Stats, Status, Votes,
 };
-use ringbeat_core::membership::choice::bits;
 
 use crate::world::plan::{MS, US};
 use crate::world::{World, store};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_control::HealthLevel;
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::desired::{Kind, Resource, Role};
+use ringbeat_policy::desired::{Kind, Resource, Role};
 
 use crate::world::World;
 use crate::world::facts::related;

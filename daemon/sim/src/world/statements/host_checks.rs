@@ -8,10 +8,10 @@ use ringbeat_adapters::health::Obstacles;
 use ringbeat_adapters::node::NodeInput;
 use ringbeat_adapters::ring_port_watch::PortAnswers;
 use ringbeat_agents::{Code, Exit, Report};
+use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_core::failover::Key;
-use ringbeat_core::membership::choice::bits;
-use ringbeat_core::policy::desired::Kind;
+use ringbeat_policy::desired::Kind;
 
 use super::defects::Defect;
 use crate::world::World;

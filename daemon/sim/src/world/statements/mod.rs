@@ -15,11 +15,11 @@ use ringbeat_adapters::stall_watch::StallWatch;
 use ringbeat_admin::event_log;
 use ringbeat_admin::readiness::ReadinessCache;
 use ringbeat_admin::snapshot::EventCounter;
+use ringbeat_cluster::membership::{self, choice::bits};
+use ringbeat_cluster::state::Entry;
 use ringbeat_control::{Event, EventRecord};
-use ringbeat_core::membership::{self, choice::bits};
 use ringbeat_core::node::supervisor::Output;
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::state::Entry;
+use ringbeat_policy::desired::Desired;
 
 use self::defects::Defect;
 use self::host_checks::HostChecks;

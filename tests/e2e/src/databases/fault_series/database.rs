@@ -9,12 +9,12 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use ringbeat_control::FailoverPhase;
-use ringbeat_core::policy::{
+use ringbeat_lab::{LabSpec, StartOptions};
+use ringbeat_policy::{
     Score, Status,
     desired::{Action, Role},
     status::Instance,
 };
-use ringbeat_lab::{LabSpec, StartOptions};
 
 use super::{
     clients::{CREATE_TABLE, ClientPath, Clients, query},

@@ -276,7 +276,7 @@ struct Seen {
 
 /// The node on which the resource runs, if that is one.
 pub(crate) fn runs_on(status: &str, resource: &str) -> Result<Option<String>> {
-    let status: ringbeat_core::policy::Status = toml::from_str(status).context("the status")?;
+    let status: ringbeat_policy::Status = toml::from_str(status).context("the status")?;
     let mut active = status.instances.iter().filter(|it| it.resource == resource && it.role.is_active());
     Ok(active.next().filter(|_| active.next().is_none()).map(|it| it.node.clone()))
 }

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_policy::desired::Action;
+use ringbeat_policy::plan::{Step, Task};
+
 use super::{ORDERS_MAX, Progress, Transition};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::coordinator::load::Load;
@@ -9,8 +12,6 @@ use crate::failover::coordinator::meta::{Meta, meta_of_step};
 use crate::failover::coordinator::migration::settled_arrivals;
 use crate::failover::message::{Key, Order};
 use crate::failover::status::StatusSource;
-use crate::policy::desired::Action;
-use crate::policy::plan::{Step, Task};
 
 /// The order for a step, without meta attributes and dependencies.
 pub(super) fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &Catalogue) -> Order {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_policy::desired::Role;
+use ringbeat_policy::{Plan, independent_of};
+
 use super::Desk;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::status::StatusSource;
-use crate::policy::desired::Role;
-use crate::policy::{Plan, independent_of};
 
 impl Desk {
     /// A new plan would not end where the current one does.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::score::Score;
+use ringbeat_policy::signal::{ATTRIBUTE_BYTES_MAX, SIGNALS_MAX, SignalKind};
+
 use super::Own;
 use crate::failover::message::{Key, Update};
-use crate::policy::score::Score;
-use crate::policy::signal::{ATTRIBUTE_BYTES_MAX, SIGNALS_MAX, SignalKind};
 
 /// Attributes of a node that agents may set.
 const ATTRIBUTES_MAX: usize = 1024;

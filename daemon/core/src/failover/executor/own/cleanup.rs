@@ -5,14 +5,14 @@
 //! here: other nodes than this one, where nothing has failed.
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Action, Failures, Moment, Resource};
+use ringbeat_policy::plan::Task;
 
 use super::{Own, end_monitors, plain};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::executor::interface::ExecutorOutput;
 use crate::failover::interface::Act;
 use crate::failover::message::{ByResource, Ended, Key, Record, Update};
-use crate::policy::desired::{Action, Failures, Moment, Resource};
-use crate::policy::plan::Task;
 
 /// Whether a resource with failures has stopped here, and is no longer configured as it was then. A failed stop still counts as active, so
 /// it is not forgotten.

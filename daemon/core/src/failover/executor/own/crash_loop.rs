@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::desired::{FAILURE_WINDOW_S, Kind, Moment, Resource, WINDOW_FAILURES_MAX};
+
 use crate::failover::message::{Ended, Key, Record};
 use crate::mutation::Mutation;
-use crate::policy::desired::{FAILURE_WINDOW_S, Kind, Moment, Resource, WINDOW_FAILURES_MAX};
 
 /// A failure within so many seconds of the start, plus the interval of the monitor that finds it, is early.
 const EARLY_S: u64 = 10;

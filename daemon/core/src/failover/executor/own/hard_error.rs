@@ -1,9 +1,10 @@
 //! Records a failure that an agent's exit code declares permanent.
 
+use ringbeat_policy::desired::Moment;
+use ringbeat_policy::status::HardError;
+
 use super::Own;
 use crate::failover::message::Update;
-use crate::policy::desired::Moment;
-use crate::policy::status::HardError;
 
 impl Own {
     /// Adds the ban to the news of a failed action, unless the failure was ignored.

@@ -6,11 +6,12 @@
 
 use std::sync::Arc;
 
+use ringbeat_policy::desired::{Fence, Resource, Role};
+use ringbeat_policy::plan::Task;
+
 use super::{Own, can_be_leased};
 use crate::failover::catalogue::{Catalogue, digest_of};
 use crate::failover::message::{Definition, Ended, Key, Record, Update};
-use crate::policy::desired::{Fence, Resource, Role};
-use crate::policy::plan::Task;
 
 impl Own {
     /// It was left running, behind the gate or in the open. If it is known how it was started, it is held against what is wanted like

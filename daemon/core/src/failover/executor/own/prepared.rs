@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Action, Fence, Role};
+use ringbeat_policy::plan::Task;
 
 use super::Own;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::interface::{Act, PreparedStart};
 use crate::failover::message::{Key, Successor};
-use crate::policy::desired::{Action, Fence, Role};
-use crate::policy::plan::Task;
 
 impl Own {
     /// The start of an address, with a number of its own. None if this node could not begin it now.

@@ -3,10 +3,11 @@
 //! The digest of a definition covers all parameters, in every release. A node announces the parameters that it can reload, so a
 //! node of an older release, which announces none for a service, restarts it as before, and an upgrade changes no digest.
 
+use ringbeat_policy::desired::{Fence, Kind};
+
 use super::Own;
 use crate::failover::catalogue::digest_of;
 use crate::failover::message::{Key, Message, Terms};
-use crate::policy::desired::{Fence, Kind};
 
 /// Parameters of a service that say how it is checked and stopped. Its process does not depend on them.
 const SERVICE_RELOADABLE: [&str; 6] =

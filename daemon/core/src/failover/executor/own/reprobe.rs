@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringbeat_policy::desired::Role;
+use ringbeat_policy::plan::Task;
+
 use super::{Own, end_monitors};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::executor::interface::ExecutorOutput;
 use crate::failover::message::{
     Definition, Ended, Key, Record, Refresh, Staleness, Update, Version, is_missed,
 };
-use crate::policy::desired::Role;
-use crate::policy::plan::Task;
 
 /// A stale record as it was when its probe began.
 #[derive(Clone, Copy, Debug)]

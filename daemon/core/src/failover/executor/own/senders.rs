@@ -4,10 +4,10 @@
 //! stop. So the target is probed again when the source returns.
 
 use ringbeat_common::view::View;
+use ringbeat_policy::status::Migration;
 
 use super::Own;
 use crate::failover::message::{Key, Record};
-use crate::policy::status::Migration;
 
 /// The source of the last migration of one resource.
 #[derive(Clone, Copy, Debug)]

@@ -3,13 +3,14 @@
 //! A promotion is a safe message in a view with a majority, and each member then stops vouching for the former primary. So that
 //! primary is the newest one if the nodes that do not vouch for it cannot have been a majority.
 
+use ringbeat_policy::desired::{Action, Role};
+use ringbeat_policy::score::Score;
+use ringbeat_policy::signal::NodeSignal;
+use ringbeat_policy::status::{Failed, Instance};
+
 use super::Book;
 use crate::failover::message::{Key, Record};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Role};
-use crate::policy::score::Score;
-use crate::policy::signal::NodeSignal;
-use crate::policy::status::{Failed, Instance};
 
 impl Book {
     /// The only member that has the promoted role, if its gate is open.

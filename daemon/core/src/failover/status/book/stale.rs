@@ -3,12 +3,13 @@
 //! A node marks its records while the cluster does not manage their resource. The coordinator therefore has the marks before the
 //! change that ends a maintenance, and plans nothing on old knowledge. `own::reprobe` has the node's part.
 
+use ringbeat_policy::desired::Action;
+use ringbeat_policy::plan::Task;
+use ringbeat_policy::status::Migration;
+
 use super::{Book, Node};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Key, Record, Refresh, Staleness, Update, is_missed};
-use crate::policy::desired::Action;
-use crate::policy::plan::Task;
-use crate::policy::status::Migration;
 
 /// Whether a record of this node has to be probed before a plan relies on it.
 pub(crate) fn needs_probe(

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::{Action, Failures, Fence, Health, Moment, Role, Value};
+use ringbeat_policy::status::{Changed, Instance, NodeState, NodeStatus, Status};
+
 use super::stale::needs_probe;
 use super::{Book, Node};
 use crate::failover::catalogue::{Catalogue, is_past};
 use crate::failover::interface::Peer;
 use crate::failover::message::{Definition, Key, Record, Version, is_missed};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Failures, Fence, Health, Moment, Role, Value};
-use crate::policy::status::{Changed, Instance, NodeState, NodeStatus, Status};
 
 impl Book {
     /// What the policy plans for. None as long as not all members have reported.

@@ -1,8 +1,7 @@
 //! The former engine on one node, as that node's daemon observes it.
 
+use ringbeat_policy::desired::MigrationPhase;
 use serde::{Deserialize, Serialize};
-
-use crate::policy::desired::MigrationPhase;
 
 /// An engine from which Ringbeat can take over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,14 +6,15 @@ mod watch;
 
 use std::sync::Arc;
 
+use ringbeat_policy::desired::{Desired, Kind, MigrationPhase};
+use ringbeat_policy::plan::Task;
+
 pub use self::engine::{EngineKind, EngineState, TakeoverStage};
 pub use self::takeover::{EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStep};
 pub use self::watch::{LocalStep, MigrationOverride, TakeoverFacts, TakeoverWatch, WatchAction};
 
 use super::{AdminOperation, ClusterFacts, HostAction, OperationName};
 use crate::failover::{Act, Ended};
-use crate::policy::desired::{Desired, Kind, MigrationPhase};
-use crate::policy::plan::Task;
 
 pub(super) fn report(facts: &ClusterFacts<'_>) -> Option<AdminOperation> {
     Some(match facts.desired?.migration_phase()? {

@@ -4,11 +4,12 @@
 
 use std::collections::VecDeque;
 
+use ringbeat_policy::desired::MigrationPhase::{self, Return, Takeover, Trial};
+
 use self::EngineStep::{Claim, Finish, MarkVerified, Resume, Start, StopHolders, StopStandbys, Suspend};
 use self::TakeoverStep::{Abandon, Commit, Done, Failed, Host, TestFencing, Verify};
 use super::TakeoverStage;
 use crate::mutation::Mutation;
-use crate::policy::desired::MigrationPhase::{self, Return, Takeover, Trial};
 
 /// The engine that is in charge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

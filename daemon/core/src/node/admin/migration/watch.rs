@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringbeat_policy::desired::{Desired, MigrationPhase};
+
 use super::{EngineKind, EngineState, ResourceOwner, TakeoverStage};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Desired, MigrationPhase};
 
 const MS: u64 = 1_000_000;
 /// A command, a node or the quorum may be missing for so long. Members need a moment to report in each view.

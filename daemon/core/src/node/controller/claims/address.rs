@@ -2,10 +2,11 @@
 
 use core::net::IpAddr;
 
+use ringbeat_policy::desired::ProviderClaim;
+use ringbeat_policy::signal::{NodeSignal, SignalKind, SignalName};
+
 use super::attempts::{ClaimAttempts, ClaimEvent, MS};
 use crate::failover::{Key, Member};
-use crate::policy::desired::ProviderClaim;
-use crate::policy::signal::{NodeSignal, SignalKind, SignalName};
 
 #[derive(Debug)]
 pub(super) struct ClaimedAddress {

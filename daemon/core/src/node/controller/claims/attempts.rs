@@ -7,7 +7,7 @@
 //!     +------ check <-- wait        (a provider may apply a claim late, even one that has timed out)
 //! ```
 
-use crate::policy::desired::ProviderClaim;
+use ringbeat_policy::desired::ProviderClaim;
 
 pub(super) const MS: u64 = 1_000_000;
 /// The first and the longest pause after a failure.

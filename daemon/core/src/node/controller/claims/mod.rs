@@ -11,6 +11,8 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringbeat_common::view::View;
+use ringbeat_policy::desired::{Desired, Fence};
+use ringbeat_policy::signal::{SignalChange, SignalName};
 
 use self::address::ClaimedAddress;
 pub use self::attempts::{ClaimEvent, ClaimResult};
@@ -20,8 +22,6 @@ use super::{Controller, Output};
 use crate::failover::{Beginning, Ended, Failover, Input, Key, Member};
 use crate::mutation::Mutation;
 use crate::node::messages::ToSupervisor;
-use crate::policy::desired::{Desired, Fence};
-use crate::policy::signal::{SignalChange, SignalName};
 
 /// The wait for the next view after the supervisor has refused a claim, in ns.
 const REFUSED_NS: u64 = 20_000_000;

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::desired::{CLAIM_CALLS_PER_HOUR, ProviderClaim};
 use serde::{Deserialize, Serialize};
 
 use super::address::ClaimedAddress;
 use super::attempts::{ClaimEvent, ClaimResult, MS, backoff_ns};
 use crate::failover::{Key, Member};
 use crate::mutation::Mutation;
-use crate::policy::desired::{CLAIM_CALLS_PER_HOUR, ProviderClaim};
 
 const HOUR_NS: u64 = 3_600_000 * MS;
 /// Calls that can be saved up.

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
+
 use crate::failover::Member;
-use crate::policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 /// A node notices that it is cut off within its failure detection timeout and this time, in ns.
 const NOTICE_NS: u64 = 500_000_000;

@@ -9,6 +9,10 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringbeat_policy::desired::{Desired, Facts, Kind, Moment, NotifyScript, NotifyState};
+use ringbeat_policy::score::Score;
+use ringbeat_policy::signal::{DrillScripts, SignalChange};
+
 use self::cable::CableCheck;
 use self::late::{MasterRuns, is_late_elsewhere};
 use self::queue::Queue;
@@ -17,9 +21,6 @@ use super::addresses::place_of;
 use crate::failover::{Failover, Key};
 use crate::mutation::Mutation;
 use crate::node::messages::ViewStatus;
-use crate::policy::desired::{Desired, Facts, Kind, Moment, NotifyScript, NotifyState};
-use crate::policy::score::Score;
-use crate::policy::signal::{DrillScripts, SignalChange};
 
 /// A holder counts as backup once it has not served for so long, in ns: a sole survivor regains quorum at once.
 const OUTAGE_NS: u64 = 500_000_000;

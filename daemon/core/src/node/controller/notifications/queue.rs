@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::policy::desired::{NotifyScript, NotifyState};
+use ringbeat_policy::desired::{NotifyScript, NotifyState};
 
 /// State changes that may wait for their scripts. The oldest are skipped.
 const WAITING_MAX: usize = 16;

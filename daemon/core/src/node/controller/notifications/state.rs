@@ -1,6 +1,6 @@
 //! Decides a node's notify state for one resource or group.
 
-use crate::policy::desired::NotifyState;
+use ringbeat_policy::desired::NotifyState;
 
 /// The present facts on this node.
 #[derive(Clone, Copy, Default)]

@@ -163,8 +163,9 @@ impl NetworkMessage {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_cluster::membership::message::Message;
+
     use super::*;
-    use crate::membership::message::Message;
 
     #[test]
     fn a_message_is_read_as_it_was_written() {

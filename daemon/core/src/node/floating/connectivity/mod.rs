@@ -16,6 +16,10 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ipnet::IpNet;
+use ringbeat_cluster::membership::row::Row;
+use ringbeat_cluster::slots::bits;
+use ringbeat_policy::desired::is_link_local;
+use ringbeat_policy::signal::{FaultyPort, PortFault};
 
 pub use self::evidence::SHARED_OUTAGE_WAIT_NS;
 use self::faults::KnownFaults;
@@ -26,13 +30,9 @@ use self::network::{ClientNetwork, Context};
 use super::interface::{Host, Output};
 use super::lifecycle::Lifecycle;
 use super::{SECOND, scope};
-use crate::membership::row::Row;
 use crate::mutation::Mutation;
 use crate::node::messages::ToController;
 use crate::node::supervisor::Supervisor;
-use crate::policy::desired::is_link_local;
-use crate::policy::signal::{FaultyPort, PortFault};
-use crate::slots::bits;
 
 /// The most interfaces that are watched.
 pub const CLIENT_NETWORKS_MAX: usize = 64;

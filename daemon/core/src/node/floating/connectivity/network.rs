@@ -4,6 +4,7 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
+use ringbeat_policy::signal::PortFault;
 
 use super::super::backoff::Backoff;
 use super::super::interface::{ClientInterface, Host};
@@ -12,7 +13,6 @@ use super::evidence::Evidence;
 use super::message::{ADDRESSES_MAX, Loss, NetworkMessage, PortState, Proof, Question};
 use super::targets::{PeerInterface, Targets};
 use crate::mutation::Mutation;
-use crate::policy::signal::PortFault;
 
 /// The pause between two rounds while probes are answered. Such a round probes one host.
 const STEADY_NS: u64 = 250 * MS;

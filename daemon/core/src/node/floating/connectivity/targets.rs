@@ -4,10 +4,10 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
+use ringbeat_policy::desired::is_link_local;
 
 use super::super::interface::ClientInterface;
 use super::message::ADDRESSES_MAX;
-use crate::policy::desired::is_link_local;
 
 /// The most routers, and the most nodes, that get a probe in one round.
 const PROBED_MAX: usize = 3;

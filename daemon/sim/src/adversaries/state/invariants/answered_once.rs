@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::state::{Origin, Outcome, Place};
+use ringbeat_cluster::state::{Origin, Outcome, Place};
 
 use crate::adversaries::state::log::Log;
 

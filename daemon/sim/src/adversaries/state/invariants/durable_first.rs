@@ -1,6 +1,6 @@
 //! Nobody is told that a change is committed before it is on enough disks.
 
-use ringbeat_core::state::Outcome;
+use ringbeat_cluster::state::Outcome;
 
 use crate::adversaries::state::log::Log;
 

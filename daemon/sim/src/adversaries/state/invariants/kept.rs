@@ -1,7 +1,7 @@
 //! A change that somebody was told is committed is in the state at the end, whatever has happened since. If the nodes
 //! refuse to go on, each disk that has had it since then still has it.
 
-use ringbeat_core::state::Outcome;
+use ringbeat_cluster::state::Outcome;
 
 use crate::adversaries::state::log::Log;
 

@@ -1,7 +1,7 @@
 //! A version is one change everywhere, and of two states that were committed one has come from the other: there is no
 //! fork.
 
-use ringbeat_core::state::Place;
+use ringbeat_cluster::state::Place;
 
 use crate::adversaries::state::log::Log;
 

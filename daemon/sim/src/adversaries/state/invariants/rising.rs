@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::state::Place;
+use ringbeat_cluster::state::Place;
 
 use crate::adversaries::state::log::Log;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use ringbeat_cluster::membership::electorate::Electorate;
+use ringbeat_cluster::state::{Entry, Input, Place, Record};
 use ringbeat_common::view::View;
-use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::state::{Entry, Input, Place, Record};
 
 use super::{Disk, World, name};
 use crate::adversaries::state::plan;

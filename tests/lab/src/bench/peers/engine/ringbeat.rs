@@ -3,10 +3,10 @@
 use std::{path::PathBuf, thread, time::Duration};
 
 use anyhow::Result;
+use ringbeat_cluster::probing::HOLD_NS;
 use ringbeat_common::margin::MarginRule;
 use ringbeat_config::Profile;
 use ringbeat_control::Client;
-use ringbeat_core::probing::HOLD_NS;
 
 use super::{Engine, FailureReport, FailureWatch, timers};
 use crate::{

@@ -1,0 +1,3 @@
+//! The ring from outside.
+
+mod scenarios;
