@@ -1,7 +1,7 @@
-//! `ringbeatd`: see [`ringbeatd::command`].
+//! `ringbeatd`: see [`ringbeatd::process::command`].
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    ringbeatd::command::run()
+    ringbeatd::process::command::run()
 }

@@ -25,8 +25,8 @@ use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use ringbeat_policy::desired::Alert;
 use tokio::sync::oneshot;
 
-use crate::keys::Keys;
-use crate::sockets::LinkPath;
+use crate::configuration::keys::Keys;
+use crate::netstack::sockets::LinkPath;
 
 /// Where the answer to a request goes.
 pub type Reply<T> = oneshot::Sender<Result<T, ErrorReply>>;

@@ -352,7 +352,7 @@ fn what_is_released_stays_shut_off() {
 fn the_daemon() {
     let Some(config) = std::env::var_os(CONFIG) else { return };
     let known = std::env::var(KNOWN).unwrap_or_default();
-    let started = ringbeatd::start::start_with(Path::new(&config), |seat| {
+    let started = ringbeatd::process::start::start_with(Path::new(&config), |seat| {
         let (main, inbox, gate) = (seat.main, seat.inbox, format!("{:?}", seat.homes.gate));
         let kept = seat.inherited.iter().map(|it| it.address).filter(|it| it.to_string() == known);
         let kept = kept.map(|address| address.addr()).collect();

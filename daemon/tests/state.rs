@@ -9,7 +9,7 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::node::messages::{ToReplication, ViewStatus};
-use ringbeatd::keys::{Derived, Keys};
+use ringbeatd::configuration::keys::{Derived, Keys};
 use ringbeatd::messages::{FailoverDoor, RingMessage, inbox};
 use ringbeatd::network::{BoundInterface, LinkPath};
 use ringbeatd::ring::{RingPlane, Spec};

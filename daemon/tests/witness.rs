@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ringbeat_agents::Tree;
 use ringbeat_control::{Client, Status, StoreState};
-use ringbeatd::exit::Exit;
+use ringbeatd::process::exit::Exit;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::namespaces::Namespaces as Machine;

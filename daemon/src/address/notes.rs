@@ -6,7 +6,7 @@ use std::io;
 use netlink_packet_core::NetlinkBuffer;
 use tokio::io::unix::AsyncFd;
 
-use crate::netlink::Subscription;
+use crate::netstack::netlink::Subscription;
 use crate::network::changed_interfaces;
 
 /// `struct nlmsghdr`.

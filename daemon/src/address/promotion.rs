@@ -9,7 +9,7 @@ use std::fs;
 
 use ipnet::IpNet;
 
-use crate::netlink::{Found, Netlink, NetlinkError};
+use crate::netstack::netlink::{Found, Netlink, NetlinkError};
 use crate::sys::socket::interface_name;
 
 /// Removes one address and no other. `promote_secondaries` has its former value afterwards, if that can be read.

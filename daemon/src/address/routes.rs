@@ -14,7 +14,7 @@ use ringbeat_core::node::floating::RoutingEntry;
 use ringbeat_policy::desired::{Route, RouteKind};
 
 use super::rules::RuleList;
-use crate::netlink::{Netlink, NetlinkError};
+use crate::netstack::netlink::{Netlink, NetlinkError};
 use crate::network::InterfaceTable;
 use crate::sys::socket::interface_index;
 

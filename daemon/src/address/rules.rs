@@ -9,7 +9,7 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use ringbeat_policy::desired::{RouteKind, RoutingRule};
 
 use super::routes::PROTOCOL;
-use crate::netlink::{Netlink, NetlinkError};
+use crate::netstack::netlink::{Netlink, NetlinkError};
 
 /// The kernel's rules, listed when the first one is needed.
 #[derive(Default)]

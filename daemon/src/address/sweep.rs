@@ -10,7 +10,7 @@ use ringbeat_core::node::floating::scope;
 use ringbeat_policy::desired::is_link_local;
 
 use super::promotion::remove_alone;
-use crate::netlink::{Found, Netlink, NetlinkError};
+use crate::netstack::netlink::{Found, Netlink, NetlinkError};
 use crate::network::InterfaceTable;
 use crate::sys::socket::interface_name;
 

@@ -19,8 +19,8 @@ use super::reset::ResetHandle;
 use super::routes::RouteWriter;
 use super::sweep::Sweep;
 use super::wire::Claim;
-use crate::carrier::LOOPBACK;
-use crate::netlink::{Found, GROUP_LINK, GROUPS_ADDRESS, Netlink, NetlinkError};
+use crate::netstack::carrier::LOOPBACK;
+use crate::netstack::netlink::{Found, GROUP_LINK, GROUPS_ADDRESS, Netlink, NetlinkError};
 use crate::network::InterfaceTable;
 use crate::sys::clock::boot_ns;
 

@@ -23,8 +23,8 @@ use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::Notify;
 
 use self::process_alias::ProcessAlias;
-use crate::control::{ControlHandle, Reply};
-use crate::exit::{Exit, Refusal};
+use crate::control::server::{ControlHandle, Reply};
+use crate::process::exit::{Exit, Refusal};
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::Courtesy;
 

@@ -7,7 +7,7 @@ use ringbeat_core::node::admin::{RecoveryCause, Requester};
 use ringbeat_corosync::CommandError;
 use tokio::time::{Instant, sleep};
 
-use crate::control::ControlHandle;
+use crate::control::server::ControlHandle;
 
 /// For a change of the membership to end.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ pub(super) async fn run(
         let text = "this node has not joined a cluster yet; `ringbeat status` names the nodes or the step that it waits for";
         return Err((CommandError::Refused, text.to_owned()));
     }
-    crate::departures::wait(None, DEPARTURE_TIMEOUT, || control.departing_nodes()).await;
+    crate::control::departures::wait(None, DEPARTURE_TIMEOUT, || control.departing_nodes()).await;
     let by = Requester { author: "corosync client".to_owned(), reason: reason.to_owned() };
     let (mut id, deadline) = (None, Instant::now() + SETTLE_TIMEOUT);
     loop {

@@ -9,9 +9,9 @@ use ringbeat_corosync::CommandError;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::control::ControlHandle;
-use crate::keys::ROTATION_WAITS;
-use crate::reload::AUTHKEY;
+use crate::configuration::keys::ROTATION_WAITS;
+use crate::configuration::reload::AUTHKEY;
+use crate::control::server::ControlHandle;
 
 /// For the previous change to end, or for a stopped node to leave the membership.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -24,11 +24,12 @@ use ringbeat_mailbox::Wake;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use self::worker::Worker;
-use crate::exit::{Exit, Refusal};
-use crate::identity::ClusterIdentity;
-use crate::stop::Stop;
+use crate::configuration::corosync_conf;
+use crate::disk::identity::ClusterIdentity;
+use crate::disk::persist;
+use crate::process::exit::{Exit, Refusal};
+use crate::process::stop::Stop;
 use crate::sys::realtime;
-use crate::{corosync_conf, persist};
 
 /// The discovery of this process, if it has one.
 static SERVICE: OnceLock<Service> = OnceLock::new();

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use ringbeat_import::corosync::DiscoveryRing;
 use socket2::{Domain, InterfaceIndexOrAddress, Protocol, Socket, Type};
 
-use crate::netlink::Found;
+use crate::netstack::netlink::Found;
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
@@ -59,7 +59,7 @@ impl RingSocket {
             socket.set_only_v6(true)?;
             socket.set_multicast_hops_v6(ring.ttl.into())?;
         }
-        crate::sockets::prioritize(&socket, any);
+        crate::netstack::sockets::prioritize(&socket, any);
         socket.bind(&bound.into())?;
         match ring.mcastaddr {
             Some(IpAddr::V4(group)) => {

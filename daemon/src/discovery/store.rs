@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use ringbeat_cluster::discovery::{NodeList, NodeRecord};
 use serde::{Deserialize, Serialize};
 
-use crate::exit::{Exit, Refusal};
-use crate::persist::StateFile;
+use crate::disk::persist::StateFile;
+use crate::process::exit::{Exit, Refusal};
 
 const HEAD: &str =
     "# The nodes found by discovery. Do not edit or copy this file; see `ringbeat cluster nodes`.\n";

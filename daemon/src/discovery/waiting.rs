@@ -9,10 +9,11 @@ use ringbeat_control::{ErrorReply, Request, RequestLines, Response, code, encode
 use ringbeat_core::node::state_files::RuntimeFile;
 
 use super::Service;
-use crate::exit::{Exit, Refusal};
-use crate::stop::{self, Stop};
+use crate::configuration::corosync_conf;
+use crate::disk::persist;
+use crate::process::exit::{Exit, Refusal};
+use crate::process::stop::{self, Stop};
 use crate::sys::listener;
-use crate::{corosync_conf, persist};
 
 const POLL: Duration = Duration::from_millis(20);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);

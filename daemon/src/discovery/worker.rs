@@ -11,10 +11,10 @@ use tokio::sync::Notify;
 
 use super::sockets::{self, RingSocket};
 use super::{PROVISIONAL, Service, fill, report, store};
-use crate::exit::{Exit, Refusal};
-use crate::keys::discovery_key;
-use crate::netlink::{Found, Netlink};
+use crate::configuration::keys::discovery_key;
+use crate::netstack::netlink::{Found, Netlink};
 use crate::plane::load::chain;
+use crate::process::exit::{Exit, Refusal};
 use crate::sys::clock::{boot_ns, timespec};
 
 const TICK_NS: u64 = 100_000_000;

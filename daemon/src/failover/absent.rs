@@ -8,8 +8,8 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_core::failover::{StoredAbsence, StoredReport};
 use serde::{Deserialize, Serialize};
 
+use crate::disk::persist::StateFile;
 use crate::messages::{MainMessage, StateNow};
-use crate::persist::StateFile;
 
 #[derive(Serialize, Deserialize)]
 struct Content {

@@ -5,8 +5,8 @@ use ringbeat_cluster::state::{Entry, Place};
 use ringbeat_control::Event;
 use ringbeat_policy::desired::Desired;
 
+use crate::control::state::version;
 use crate::messages::MainMessage;
-use crate::state::version;
 use crate::sys::clock::wall_ns;
 
 /// The messages for the main loop when `entry` replaces `before`. Notes count only where an operation holds or releases

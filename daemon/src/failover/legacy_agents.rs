@@ -8,8 +8,8 @@ use std::path::Path;
 
 use ringbeat_policy::desired::Desired;
 
+use crate::disk::persist::StateFile;
 use crate::messages::MainMessage;
-use crate::persist::StateFile;
 
 /// The agents, and at the first start the request to write them. `stored` is the configuration on this node's disk.
 pub(super) fn load(state: &Path, stored: Option<&Desired>) -> (BTreeSet<String>, Option<MainMessage>) {

@@ -16,7 +16,7 @@ use ringbeat_policy::desired::Desired;
 use rustix::thread::{Pid, gettid};
 
 use super::reading::{self, Reading};
-use crate::state::is_same_text;
+use crate::control::state::is_same_text;
 use crate::sys::realtime;
 
 /// About what reading takes for each byte, in ns. After so long a thread that gets no processor is lent failover's priority.

@@ -10,7 +10,7 @@ pub(super) use ringbeat_adapters::node::Reading;
 use ringbeat_admin::stored::{self, in_part};
 use ringbeat_policy::desired::{Desired, Notes};
 
-use crate::protocol::unknown;
+use crate::ring::protocol::unknown;
 
 /// Reads a state that was proposed.
 pub(super) fn read(state: &str) -> Reading {

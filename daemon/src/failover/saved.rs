@@ -12,7 +12,7 @@ use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_policy::desired::NotifyState;
 use serde::{Deserialize, Serialize};
 
-use crate::persist::StateFile;
+use crate::disk::persist::StateFile;
 use crate::sys::clock::boot_ns;
 
 /// Starts the keys of notify states. No attribute has such a name.

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep_until};
 
-use crate::carrier;
 use crate::messages::{FailoverDoor, FailoverMessage};
+use crate::netstack::carrier;
 use crate::sys::clock::boot_ns;
 use ringbeat_agents::{FreezeWatch, Script};
 

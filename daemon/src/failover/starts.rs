@@ -15,7 +15,7 @@ use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_policy::desired::{Kind, Resource};
 use serde::{Deserialize, Serialize};
 
-use crate::persist::{BOOT_ID, StateFile};
+use crate::disk::persist::{BOOT_ID, StateFile};
 
 /// One file.
 #[derive(Debug, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::plane::gate_reader::ServiceGateReader;
 use crate::plane::pins::{BPFFS, Pins};
-use crate::stop::Stop;
+use crate::process::stop::Stop;
 use crate::sys::clock::{boot_ns, timespec};
 use crate::sys::realtime::{self, LOOP_PRIORITY};
 

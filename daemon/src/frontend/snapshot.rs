@@ -20,9 +20,9 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::control::state;
 use crate::messages::FailoverDoor;
 use crate::messages::{StateDoor, StateNow};
-use crate::state;
 use crate::sys::clock::wall_ns;
 
 /// How long a snapshot is reused if no event arrives.

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ringbeat_policy::desired::is_link_local;
 
 use super::interfaces::Interfaces;
-use crate::netlink::Netlink;
+use crate::netstack::netlink::Netlink;
 
 /// Addresses from the ranges for documentation, which follow a default route. Nothing is sent to them.
 const FAR_HOSTS: [IpAddr; 2] =

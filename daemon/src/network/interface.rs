@@ -2,7 +2,7 @@
 
 use ringbeat_control::BondReport;
 
-use crate::netlink::Attributes;
+use crate::netstack::netlink::Attributes;
 
 /// The netlink header and `struct ifinfomsg`, and where that has the type and the index.
 const HEADER_BYTES: usize = 16 + 16;

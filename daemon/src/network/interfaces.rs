@@ -14,7 +14,7 @@ use ringbeat_core::node::floating::{ClientInterface, scope};
 use ringbeat_policy::desired::is_link_local;
 
 use super::interface::{Interface, parse};
-use crate::netlink::{Found, Netlink, NetlinkError};
+use crate::netstack::netlink::{Found, Netlink, NetlinkError};
 
 /// Attempts to list the interfaces; a change during one spoils it.
 const READ_TRIES: usize = 20;

@@ -14,7 +14,7 @@ use super::mesh::{self, PeerPorts};
 use super::resolver::{HostAnswers, is_local};
 use super::temporary_routes::AddressRoutes;
 use super::{AcceptLocal, BoundInterface, LinkBinding, LinkPath, RECONFIGURE_GRACE};
-use crate::sockets::{LinkSockets, SocketError};
+use crate::netstack::sockets::{LinkSockets, SocketError};
 use crate::sys::socket::interface_index;
 
 /// A link of the configuration, and the sockets that it has now.

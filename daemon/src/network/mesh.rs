@@ -9,7 +9,7 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use super::interfaces::Interfaces;
-use crate::netlink::{Netlink, read};
+use crate::netstack::netlink::{Netlink, read};
 
 /// Of several interfaces with a link's address, those that lead to peers.
 #[derive(Debug, Default)]

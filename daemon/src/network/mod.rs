@@ -39,10 +39,10 @@ pub use self::reload_check::check_reload;
 use self::selfcheck::Symptom;
 pub use self::temporary_routes::delete_temporary_routes;
 pub use self::watcher::NetworkWatcher;
+pub use crate::netstack::sockets::{BoundInterface, LinkPath};
 use crate::plane::PlaneLink;
 pub use crate::plane::link::{DatapathState, LinkBinding, SharedLink};
 use crate::plane::link_set::LinkSet;
-pub use crate::sockets::{BoundInterface, LinkPath};
 
 /// For so long, only the heartbeats judge a link whose address or routes are gone. Restarting the network removes them briefly.
 pub const RECONFIGURE_GRACE: std::time::Duration = std::time::Duration::from_secs(5);

@@ -14,7 +14,7 @@ use netlink_packet_route::neighbour::{
 };
 use ringbeat_common::maps::Counters;
 
-use crate::netlink::{Netlink, NetlinkError, read};
+use crate::netstack::netlink::{Netlink, NetlinkError, read};
 
 /// More than a divided link skips.
 const UNRETURNED_MAX: u64 = 16;

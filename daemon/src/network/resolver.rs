@@ -13,7 +13,7 @@ use std::{fs, io, thread};
 use arc_swap::ArcSwap;
 use ringbeat_config::{Config, NodeAddress};
 
-use crate::persist::StateFile;
+use crate::disk::persist::StateFile;
 use ringbeat_mailbox::Wake;
 
 /// Between two lookups of a name that has an answer.

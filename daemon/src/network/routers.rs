@@ -11,7 +11,7 @@ use ringbeat_policy::desired::is_link_local;
 
 use super::interfaces::Interfaces;
 use super::sharing::UNROUTED;
-use crate::netlink::{Netlink, read};
+use crate::netstack::netlink::{Netlink, read};
 
 /// By interface. A host with containers has many interfaces, and few of those have an address.
 pub(super) fn default_gateways(interfaces: &Interfaces) -> BTreeMap<u32, Vec<IpAddr>> {

@@ -13,7 +13,7 @@ use ringbeat_policy::desired::is_link_local;
 
 use super::interface::Interface;
 use super::interfaces::Interfaces;
-use crate::netlink::{Netlink, read};
+use crate::netstack::netlink::{Netlink, read};
 
 /// An interface that shows no other use for so long is dedicated again.
 const FORGET: Duration = Duration::from_secs(600);

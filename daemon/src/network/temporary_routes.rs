@@ -10,7 +10,7 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE};
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteScope, RouteType};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::netlink::Netlink;
+use crate::netstack::netlink::Netlink;
 
 /// That of all of Ringbeat's routes.
 const PROTOCOL: u8 = 0x72;

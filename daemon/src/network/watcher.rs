@@ -18,12 +18,12 @@ use super::resolver::HostResolver;
 use super::routers::default_gateways;
 use super::sharing::{has_default_route, other_use};
 use super::{DatapathState, LinkBinding, Network, NetworkReload, SharedLink};
-use crate::exit::{Exit, Refusal};
-use crate::netlink::GROUPS_ADDRESS;
-use crate::netlink::{GROUP_LINK, GROUP_TC, Subscription};
+use crate::netstack::netlink::GROUPS_ADDRESS;
+use crate::netstack::netlink::{GROUP_LINK, GROUP_TC, Subscription};
+use crate::netstack::sockets::SocketError;
 use crate::plane::link_set::LinkSet;
 use crate::plane::{KernelPlane, Mode, PlaneLink};
-use crate::sockets::SocketError;
+use crate::process::exit::{Exit, Refusal};
 use crate::sys::clock::timespec;
 
 /// Between two updates without a report, in ns.

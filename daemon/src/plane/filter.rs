@@ -10,7 +10,7 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_ECHO, NLM_F
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::tc::{TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
 
-use crate::netlink::{Attributes, Netlink, NetlinkError, read};
+use crate::netstack::netlink::{Attributes, Netlink, NetlinkError, read};
 use crate::sys::bpf::Hook;
 
 /// The first priority: a filter in front could pass a packet by the gate.

@@ -28,7 +28,7 @@ use super::pins::{GATE_CGROUP, GATE_OPTIONS, MARKED, Pins};
 use super::service_cgroups::ServiceCgroups;
 use super::slice_gate::SliceProgram;
 use super::variant;
-use crate::carrier::LOOPBACK;
+use crate::netstack::carrier::LOOPBACK;
 use crate::sys::bpf::Hook;
 use crate::sys::clock::boot_ns;
 use crate::sys::mapped::Mapped;

@@ -9,7 +9,7 @@ use ringbeat_common::frame::{Frame, MAGIC};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::table::{EVENTS_MAX, Outcome};
-use crate::sockets::LinkSockets;
+use crate::netstack::sockets::LinkSockets;
 
 /// Datagrams taken from one socket before the others have their turn.
 const BURST_MAX: usize = 64;

@@ -30,7 +30,7 @@ use super::stub::XdpStub;
 use super::test_table::TestTable;
 use super::timer_thread::TimerThread;
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
-use crate::agreed::digest_of;
+use crate::configuration::agreed::digest_of;
 use crate::sys::clock::boot_ns;
 use crate::sys::mapped::Mapped;
 use crate::sys::pod::Value;

@@ -8,7 +8,7 @@ use ringbeat_cluster::detector::LinkTimes;
 use ringbeat_control::{BondReport, DatapathReason};
 
 use super::{Mode, PlaneLink};
-use crate::sockets::{BoundInterface, LinkPath, LinkSockets};
+use crate::netstack::sockets::{BoundInterface, LinkPath, LinkSockets};
 
 /// What is known of a driver that has refused native XDP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -29,6 +29,7 @@ mod programs;
 pub mod reading;
 pub mod relay;
 pub mod service_cgroups;
+pub(crate) mod silence;
 pub mod slice_gate;
 pub mod socket;
 pub mod stub;

@@ -22,8 +22,8 @@ use super::gates::GatePrograms;
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT};
 use super::pins::Pins;
 use super::service_cgroups::ServiceCgroups;
-use crate::carrier;
-use crate::netlink::{GROUP_LINK, GROUP_TC, Subscription};
+use crate::netstack::carrier;
+use crate::netstack::netlink::{GROUP_LINK, GROUP_TC, Subscription};
 use crate::sys::clock::timespec;
 use crate::sys::socket::{ethernet_interfaces, interface_index, is_interface};
 

@@ -25,8 +25,8 @@ use super::load::LoadError;
 use super::table::Table;
 use super::test_table::TestTable;
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
+use crate::netstack::sockets::LinkSockets;
 use crate::plane::probe::{Book, ProbeSchedule};
-use crate::sockets::LinkSockets;
 use crate::sys::clock::{boot_ns, timespec};
 
 /// Between two copies of the cells for other threads.

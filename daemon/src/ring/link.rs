@@ -132,8 +132,8 @@ impl Link {
         if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, SOCKET_BYTES).is_err() {
             let _ = socket.set_recv_buffer_size(SOCKET_BYTES);
         }
-        crate::sockets::set_send_buffer(&socket, SOCKET_BYTES);
-        crate::sockets::prioritize(&socket, spec.own.ip());
+        crate::netstack::sockets::set_send_buffer(&socket, SOCKET_BYTES);
+        crate::netstack::sockets::prioritize(&socket, spec.own.ip());
         if spec.own.is_ipv6() {
             socket.set_only_v6(true)?;
         }
@@ -489,7 +489,7 @@ impl Link {
     }
 
     fn transmit(&mut self, destination: SocketAddr, first: u32, run: usize) {
-        if crate::silence::is_on() {
+        if crate::plane::silence::is_on() {
             return;
         }
         let (begin, end) = self.span(first);

@@ -14,7 +14,7 @@ use ringbeat_store::Store;
 use tokio::sync::oneshot;
 
 use super::{RingError, Spec};
-use crate::agreed::{config_id, digest_of};
+use crate::configuration::agreed::{config_id, digest_of};
 use crate::messages::{Answer, StateNow};
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::Courtesy;

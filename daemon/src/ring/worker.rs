@@ -255,7 +255,7 @@ impl Worker {
     fn take_frames(&mut self, now_ns: u64) {
         let mut frames = std::mem::take(&mut self.frames);
         self.links.receive(BURST_MAX, |link, frame| frames.push((link, frame)));
-        if crate::silence::is_on() {
+        if crate::plane::silence::is_on() {
             frames.clear();
         }
         for (link, frame) in frames.drain(..) {

@@ -14,12 +14,12 @@ use ringbeat_mailbox::Wake;
 use rustix::event::{PollFd, PollFlags, poll};
 
 use self::table::ExportTable;
-use crate::carrier::LOOPBACK;
-use crate::exit::{Exit, Refusal};
-use crate::netlink::{GROUPS_ADDRESS, Netlink, NetlinkError, Subscription};
+use crate::configuration::source;
+use crate::netstack::carrier::LOOPBACK;
+use crate::netstack::netlink::{GROUPS_ADDRESS, Netlink, NetlinkError, Subscription};
 use crate::plane::gate_reader::GateReader;
-use crate::source;
-use crate::stop::{Stop, notify_ready};
+use crate::process::exit::{Exit, Refusal};
+use crate::process::stop::{Stop, notify_ready};
 use crate::sys::clock::{boot_ns, timespec};
 
 /// Between two readings of the gates. A gate closes by the clock, without a notification.

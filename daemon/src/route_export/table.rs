@@ -7,7 +7,7 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::netlink::{Netlink, NetlinkError, read};
+use crate::netstack::netlink::{Netlink, NetlinkError, read};
 
 /// Not the daemon's 114, so that neither process takes the other's routes for its own.
 const PROTOCOL: u8 = 115;

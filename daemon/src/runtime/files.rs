@@ -12,10 +12,10 @@ use ringbeat_config::{Config, Totem};
 use ringbeat_core::node::supervisor::{self, PreviousConfig, WatchdogConfig};
 
 use super::NodeInfo;
-use crate::agreed::{config_id, digest_of};
-use crate::electorate::{Kept, address_positions};
-use crate::reserve::Reserve;
-use crate::standing::KeptStanding;
+use crate::configuration::agreed::{config_id, digest_of};
+use crate::disk::electorate::{Kept, address_positions};
+use crate::disk::reserve::Reserve;
+use crate::disk::standing::KeptStanding;
 
 /// A peer that is heard and sends no message is left out so long after its daemon or its links would have failed, in ns.
 const MUTE_BEYOND_STALL_NS: u64 = 1_000_000_000;

@@ -20,7 +20,7 @@ use super::links::Links;
 use crate::address::AddressThread;
 use crate::address::prober::NeighbourProber;
 use crate::address::wire::{Station, mac_text};
-use crate::carrier;
+use crate::netstack::carrier;
 use crate::network::InterfaceTable;
 use crate::plane::Others;
 use crate::plane::pins::Pins;

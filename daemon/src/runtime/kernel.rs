@@ -16,8 +16,8 @@ use crate::freezer::Freezer;
 use crate::plane::link_set::LinkSet;
 use crate::plane::load::chain;
 use crate::plane::probe::Book;
+use crate::plane::silence;
 use crate::plane::{Identity, Plane, PlaneLink};
-use crate::silence;
 use crate::sys::clock::boot_ns;
 
 /// The plane, and what the main loop knows of its cells.

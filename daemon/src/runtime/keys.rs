@@ -10,7 +10,7 @@ use ringbeat_core::mutation::Mutation;
 
 use super::Runtime;
 use super::events::record;
-use crate::keys::{Keys, fingerprint};
+use crate::configuration::keys::{Keys, fingerprint};
 use crate::messages::RingMessage;
 use crate::plane::load::chain;
 use crate::sys::clock::boot_ns;
@@ -69,7 +69,7 @@ impl Runtime {
         })?;
         self.links.rekey(&keys);
         self.threads.ring.send(RingMessage::Keys(Box::new(keys.clone())));
-        let (path, text) = crate::identity::key_file(&self.info.config, &keys);
+        let (path, text) = crate::disk::identity::key_file(&self.info.config, &keys);
         self.files.reserve.write(path, text);
         self.keys = keys;
         let now_ns = boot_ns();

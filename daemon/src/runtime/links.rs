@@ -14,18 +14,18 @@ use ringbeat_core::node::supervisor::{Input, Supervisor};
 
 use super::events::{EventWriter, record};
 use super::kernel::KernelPort;
-use crate::agreed::config_id;
-use crate::carrier;
-use crate::keys::Keys;
+use crate::configuration::agreed::config_id;
+use crate::configuration::keys::Keys;
+use crate::netstack::carrier;
+use crate::netstack::sockets::LinkSockets;
 use crate::network::neighbours::{ECHO_INTERVAL_NS, ECHO_REPLY, ECHO_REQUEST, ProbeBalance};
 use crate::network::selfcheck::{self, LinkCheck, Symptom};
 use crate::network::{LinkBinding, Network, RECONFIGURE_GRACE, check_reload};
 use crate::plane::inbox::{self, Datagram};
+use crate::plane::silence;
 use crate::plane::table::Outcome;
 use crate::plane::{Identity, Mode, Plane, PlaneLink};
-use crate::protocol::versions;
-use crate::silence;
-use crate::sockets::LinkSockets;
+use crate::ring::protocol::versions;
 use crate::sys::clock::boot_ns;
 use crate::sys::socket::interface_name;
 

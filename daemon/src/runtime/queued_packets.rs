@@ -9,7 +9,7 @@ use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState,
 };
 
-use crate::netlink::{Netlink, NetlinkError, read};
+use crate::netstack::netlink::{Netlink, NetlinkError, read};
 use crate::sys::clock::boot_ns;
 
 /// By default the kernel drops a neighbour's queue after three requests, a second apart. Its timers may be late.

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use ringbeat_cluster::membership::RecoveryMark;
 
-use crate::persist::StateFile;
-use crate::reserve::Reserve;
+use crate::disk::persist::StateFile;
+use crate::disk::reserve::Reserve;
 
 const NAME: &str = "recovery";
 

@@ -10,12 +10,12 @@ use ringbeat_core::node::reload::{NodeSettings, RunningNode};
 
 use super::Runtime;
 use super::floating::configured;
-use crate::agreed::{config_id, config_id_at, digest_of, version_of};
-use crate::carrier::Downcheck;
-use crate::electorate::{Kept, renumbered};
+use crate::configuration::agreed::{config_id, config_id_at, digest_of, version_of};
+use crate::disk::electorate::{Kept, renumbered};
 use crate::failover::roster_of;
 use crate::messages::{Reload, ReloadFailure, RingMessage};
-use crate::stop;
+use crate::netstack::carrier::Downcheck;
+use crate::process::stop;
 
 /// A reload that waits for the disk.
 pub(super) struct PendingReload {

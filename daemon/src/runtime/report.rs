@@ -24,15 +24,15 @@ use ringbeat_core::node::admin::{RestartObstacle, change_progress};
 
 use super::Runtime;
 use crate::address::wire::mac_text;
-use crate::agreed::version_of;
-use crate::control::Reply;
-use crate::keys::Keys;
+use crate::configuration::agreed::version_of;
+use crate::configuration::keys::Keys;
+use crate::control::server::Reply;
 use crate::meter::histograms;
 use crate::plane;
 use crate::plane::features::Feature;
 use crate::plane::reading::{SILENCES_MS, quantiles};
-use crate::protocol::versions;
-use crate::scheduling::STARTING;
+use crate::process::scheduling::STARTING;
+use crate::ring::protocol::versions;
 use crate::sys::clock::boot_ns;
 use crate::sys::{realtime, resident};
 use ringbeat_core::node::floating::ConfiguredStatus;
@@ -210,7 +210,7 @@ fn status(runtime: &Runtime) -> Status {
         ));
     }
     if runtime.key_change.is_pending(&runtime.supervisor) {
-        warnings.push(crate::keys::ROTATION_WAITS.to_owned());
+        warnings.push(crate::configuration::keys::ROTATION_WAITS.to_owned());
     } else if runtime.supervisor.keyring().held().all().count() > 1 {
         warnings
             .push("a key change is in progress: `ringbeat key status` shows the remaining steps".to_owned());

@@ -12,7 +12,7 @@ use ringbeat_mailbox::Wake;
 
 use super::events::EventWriter;
 use super::watchdog_thread::{DeviceRequest, DeviceResult, WatchdogThread};
-use crate::persist::StateFile;
+use crate::disk::persist::StateFile;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::LOOP_PRIORITY;
 

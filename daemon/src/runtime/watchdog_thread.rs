@@ -7,7 +7,7 @@ use std::{io, thread};
 
 use ringbeat_mailbox::Wake;
 
-use crate::persist::StateFile;
+use crate::disk::persist::StateFile;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime;
 use crate::sys::watchdog::Watchdog;

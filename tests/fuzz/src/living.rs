@@ -14,7 +14,7 @@ use ringbeat_client::wire::{self, Answer, Request};
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::node::messages::{ToReplication, ViewStatus};
-use ringbeatd::keys::{Derived, Keys};
+use ringbeatd::configuration::keys::{Derived, Keys};
 use ringbeatd::messages::{FailoverDoor, RingMessage, inbox};
 use ringbeatd::network::{BoundInterface, LinkPath};
 use ringbeatd::ring::{RingPlane, Spec};

@@ -26,10 +26,17 @@ const MOVES: &[(&str, &[&str], &str)] = &[
     ),
     ("daemon/core/tests/", &["scenarios"], "daemon/cluster/tests/"),
     ("daemon/core/tests/", &["policy"], "daemon/policy/tests/"),
+    ("daemon/src/", &["command", "start", "stop", "exit", "scheduling", "witness"], "daemon/src/process/"),
+    ("daemon/src/", &["agreed", "keys"], "daemon/src/configuration/"),
+    ("daemon/src/", &["electorate", "standing", "reserve", "incarnation"], "daemon/src/disk/"),
+    ("daemon/src/", &["state"], "daemon/src/control/"),
+    ("daemon/src/", &["carrier", "sockets"], "daemon/src/netstack/"),
+    ("daemon/src/", &["protocol"], "daemon/src/ring/"),
 ];
 /// The former beginning of a path, and its present one. The first that matches counts.
 const RENAMES: &[(&str, &str)] = &[
     ("tests/lab/src/e2e/", "tests/e2e/src/"),
+    ("daemon/src/control.rs", "daemon/src/control/server.rs"),
     ("daemon/core/src/policy/mod.rs", "daemon/policy/src/lib.rs"),
     ("daemon/core/src/policy/", "daemon/policy/src/"),
 ];

@@ -6,6 +6,8 @@ use super::lexer;
 use crate::sources::{Finding, Source};
 
 const ROOTS: [&str; 3] = ["daemon/src/", "daemon/cluster/src/", "daemon/core/src/"];
+/// Folders of `daemon/src` that only group modules by their job. Each of those counts as a top module.
+const GROUPS: [&str; 5] = ["configuration", "control", "disk", "netstack", "process"];
 
 /// Names the modules that are part of a cycle, if there are any.
 pub(super) fn check(files: &[Source]) -> Option<Finding> {
@@ -18,8 +20,11 @@ fn check_crate(root: &str, files: &[Source]) -> Option<Finding> {
         let Some(path) = file.path.strip_prefix(root).and_then(|path| path.strip_suffix(".rs")) else {
             continue;
         };
-        let module = path.split('/').next().unwrap_or(path);
-        let code = lexer::split(&file.text).code;
+        let module: &str = path.split('/').find(|name| !GROUPS.contains(name)).unwrap_or(path);
+        let mut code: String = lexer::split(&file.text).code;
+        for group in GROUPS {
+            code = code.replace(&format!("crate::{group}::"), "crate::");
+        }
         let names = code.split("crate::").skip(1).flat_map(first_segments);
         imports.entry(module).or_default().extend(names.filter(|name| *name != module).map(str::to_owned));
     }

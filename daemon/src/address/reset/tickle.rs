@@ -14,7 +14,7 @@ use rustix::net::sockopt::set_socket_send_buffer_size_force;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use super::message::{Connection, put_address};
-use crate::netlink::{Netlink, read};
+use crate::netstack::netlink::{Netlink, read};
 
 const TCP: u8 = 6;
 const TCP_BYTES: u8 = 20;

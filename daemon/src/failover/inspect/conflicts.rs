@@ -8,8 +8,8 @@ use ringbeat_policy::desired::{Desired, Resource, Role};
 
 use crate::address::conflict::find_users;
 use crate::address::wire::mac_text;
-use crate::carrier::LOOPBACK;
 use crate::failover::Host;
+use crate::netstack::carrier::LOOPBACK;
 use crate::sys::socket::interface_index;
 use ringbeat_core::node::controller::place_of;
 

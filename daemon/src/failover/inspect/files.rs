@@ -12,8 +12,8 @@ use ringbeat_core::failover::inspection::Finding;
 use ringbeat_core::node::controller::place_of;
 use ringbeat_policy::desired::{Desired, Fence, Kind, Resource};
 
-use crate::carrier::{check_family, check_prefix};
 use crate::failover::Host;
+use crate::netstack::carrier::{check_family, check_prefix};
 use crate::plane::features::Feature;
 use crate::sys::socket::interface_index;
 

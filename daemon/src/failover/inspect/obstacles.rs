@@ -22,11 +22,11 @@ use ringbeat_policy::desired::{Desired, Kind, NotifyState, Resource, Route, is_l
 
 use super::files::{file, program_at, taken, ungated};
 use super::ports::PortTable;
-use crate::carrier;
 use crate::failover::runner::OCF_ROOT;
 use crate::failover::{Host, Starts};
 use crate::messages::{FailoverDoor, FailoverMessage};
-use crate::netlink::Netlink;
+use crate::netstack::carrier;
+use crate::netstack::netlink::Netlink;
 use crate::sys::socket::interface_index;
 
 const UNIT_DIRECTORIES: &str = "/etc/systemd/system /usr/lib/systemd/system /lib/systemd/system /usr/local/lib/systemd/system \

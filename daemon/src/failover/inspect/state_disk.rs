@@ -27,7 +27,7 @@ impl DiskProbe {
         let failed = done.clone();
         let test = move || {
             RUNNING.fetch_add(1, Ordering::Relaxed);
-            let _ = done.send(crate::persist::test_write(&path));
+            let _ = done.send(crate::disk::persist::test_write(&path));
             RUNNING.fetch_sub(1, Ordering::Relaxed);
         };
         let thread = std::thread::Builder::new().name("ringbeat-doctor".to_owned()).stack_size(64 << 10);

@@ -13,7 +13,7 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use ringbeat_config::Config;
 
 use super::super::interfaces::Interfaces;
-use crate::netlink::{Netlink, NetlinkError};
+use crate::netstack::netlink::{Netlink, NetlinkError};
 use crate::sys::socket::interface_index;
 
 /// The daemon is stopping, and has removed the addresses.

@@ -10,8 +10,8 @@ use ringbeat_admin::ports::{HostPorts, PortFacts};
 use super::super::interface::Interface;
 use super::super::interfaces::Interfaces;
 use super::interrupts::{InterruptTable, device_directory};
-use crate::carrier::{self, NO_CARRIER};
-use crate::netlink::{Ethtool, Netlink, NetlinkError};
+use crate::netstack::carrier::{self, NO_CARRIER};
+use crate::netstack::netlink::{Ethtool, Netlink, NetlinkError};
 use crate::sys::socket::{interface_bus, interface_driver};
 
 /// A port that sends more than so many packets in this time has a user. LLDP sends fewer.

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::super::driver::ONE_PAGE_MTU;
-use crate::netlink::{Ethtool, Queues};
+use crate::netstack::netlink::{Ethtool, Queues};
 use crate::plane::link::XdpRefusal;
 use crate::sys::socket::{interface_driver, interface_name};
 

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::super::driver::NicDriver;
 use super::interrupts::{InterruptTable, numbers_of};
-use crate::netlink::Ethtool;
-use crate::persist::StateFile;
+use crate::disk::persist::StateFile;
+use crate::netstack::netlink::Ethtool;
 use crate::sys::socket::interface_name;
 
 /// The daemon is stopping, and has restored the settings.

@@ -13,8 +13,8 @@ use ringbeat_policy::desired::is_link_local;
 
 use super::super::interface::Interface;
 use super::super::interfaces::Interfaces;
-use crate::carrier::{self, NO_CARRIER};
-use crate::netlink::Netlink;
+use crate::netstack::carrier::{self, NO_CARRIER};
+use crate::netstack::netlink::Netlink;
 use crate::sys::packet::PacketSocket;
 use crate::sys::socket::interface_index;
 

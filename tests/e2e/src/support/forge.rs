@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind, MAGIC};
 use ringbeat_lab::{Lab, Node, PacketSocket, bench::prober::checksum, boottime_ns};
-use ringbeatd::keys::{Derived, derive};
+use ringbeatd::configuration::keys::{Derived, derive};
 use serde_json::{Value, json};
 
 use super::expect::is_of_views;

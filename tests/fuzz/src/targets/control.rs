@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use ringbeat_config::{Config, KeyFiles};
 use ringbeat_control::{ErrorReply, RESPONSE_BYTES_MAX, Request, Response, code};
-use ringbeatd::control::{Asks, Reply, start};
-use ringbeatd::keys::KeySource;
+use ringbeatd::configuration::keys::KeySource;
+use ringbeatd::control::server::{Asks, Reply, start};
+use ringbeatd::control::state::validation::ProposalValidator;
 use ringbeatd::messages::{FailoverDoor, StateDoor, inbox};
 use ringbeatd::meter::Meter;
 use ringbeatd::plane::cell_reader::CellReader;
-use ringbeatd::state::validation::ProposalValidator;
 
 /// Longer than this nobody may have to wait, however busy the machine is.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -59,7 +59,7 @@ fn serve() -> Served {
     drop(unread.mailbox);
     let state = StateDoor::without_ring();
     let validator = (ProposalValidator::new(&config, &path.with_extension("toml"), None), None);
-    let successor: ringbeatd::stop::SuccessorCheck = std::sync::Arc::new(|| Ok(0));
+    let successor: ringbeatd::process::stop::SuccessorCheck = std::sync::Arc::new(|| Ok(0));
     let running = std::sync::Arc::new(std::sync::Arc::new(config).into());
     let meter = Meter::start(running, CellReader::Socket(Default::default())).expect("a thread");
     let asks =

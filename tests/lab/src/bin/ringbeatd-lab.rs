@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use ringbeat_cluster::protocol::Versions;
 use ringbeat_common::clock::rate_of_ppm;
-use ringbeatd::protocol::{know_not, play};
+use ringbeatd::ring::protocol::{know_not, play};
 use ringbeatd::sys::clock::skew;
 
 fn main() -> ExitCode {
@@ -42,5 +42,5 @@ fn main() -> ExitCode {
         ringbeatd::plane::features::pretend_missing(&names);
     }
     ringbeatd::sys::watchdog::take_stand_ins();
-    ringbeatd::command::run()
+    ringbeatd::process::command::run()
 }

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use ringbeat_cluster::quorum::{Rule, Said, Standing};
 use thiserror::Error;
 
-use crate::persist::StateFile;
-use crate::reserve::Reserve;
+use crate::disk::persist::StateFile;
+use crate::disk::reserve::Reserve;
 
 const HEAD: &str = "# The most votes ever expected here, and how this node stood under its last view.\n";
 

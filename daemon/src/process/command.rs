@@ -11,14 +11,20 @@ use clap::Parser;
 use ringbeat_config::LoggingConfig;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
+use crate::configuration::corosync_conf;
+use crate::configuration::source;
+use crate::control::state;
 use crate::discovery::{self, Ending};
-use crate::exit::{Exit, Refusal};
+use crate::disk::persist;
 use crate::freezer::{self, process::FreezerArguments};
 use crate::network::nic::{ProbeRequest, list_ports, probe_ports};
 use crate::plane::features;
-use crate::source;
+use crate::process::exit::{Exit, Refusal};
+use crate::process::logging;
+use crate::process::start;
+use crate::process::witness;
+use crate::route_export;
 use crate::sys::{realtime, resident};
-use crate::{corosync_conf, logging, persist, route_export, start, state, witness};
 
 /// Before it ends for a full disk: systemd gives up after five starts within ten seconds.
 const FULL_PAUSE: Duration = Duration::from_secs(3);

@@ -6,11 +6,11 @@ use std::path::Path;
 use ringbeat_config::{AuthKey, Config, ConfigError, KeySet, LoggingConfig};
 use ringbeat_import::corosync::{CorosyncConf, LoadedConf, LocalHost};
 
-use crate::corosync_conf::{choose_again, corosync_conf, keys, link, refuse_import};
-use crate::electorate::{automatic_version, renumbered};
-use crate::exit::{Exit, Refusal};
-use crate::persist::StateFile;
+use crate::configuration::corosync_conf::{choose_again, corosync_conf, keys, link, refuse_import};
+use crate::disk::electorate::{automatic_version, renumbered};
+use crate::disk::persist::StateFile;
 use crate::plane::load::chain;
+use crate::process::exit::{Exit, Refusal};
 use crate::sys::host::hostname;
 
 /// The configuration, its keys, and its text as TOML.

@@ -13,13 +13,13 @@ use ringbeat_config::Config;
 use ringbeat_core::node::state_files::DurableFile;
 
 use super::{electorate, load, sysrq};
-use crate::agreed::{config_id, digest_of};
-use crate::exit::{Exit, Refusal};
-use crate::identity::ClusterIdentity;
-use crate::keys::Keys;
-use crate::persist::{StateFile, is_out_of_space};
-use crate::reserve;
-use crate::standing::KeptStanding;
+use crate::configuration::agreed::{config_id, digest_of};
+use crate::configuration::keys::Keys;
+use crate::disk::identity::ClusterIdentity;
+use crate::disk::persist::{StateFile, is_out_of_space};
+use crate::disk::reserve;
+use crate::disk::standing::KeptStanding;
+use crate::process::exit::{Exit, Refusal};
 
 /// The installed executable has so long for [`check`]. It is less than a control client waits.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);

@@ -7,8 +7,8 @@ use ringbeat_config::Config;
 use ringbeat_core::node::admin::first_version;
 
 use super::{NEXT_VERSION, read};
-use crate::agreed::{config_id_at, digest_of};
-use crate::persist::StateFile;
+use crate::configuration::agreed::{config_id_at, digest_of};
+use crate::disk::persist::StateFile;
 
 /// The version with which this node runs the converted `file`; none if the file's own applies.
 pub fn automatic_version(file: &Config, hostname: Option<&str>) -> Option<u64> {

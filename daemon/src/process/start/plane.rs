@@ -14,14 +14,14 @@ use ringbeat_core::node::supervisor::crash_notice_ns;
 
 use super::{clear_addresses, leased, no_gated_services};
 use crate::address::AddressThread;
-use crate::exit::{Exit, Refusal};
 use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::{self, LoadError, Loaded, chain};
 use crate::plane::pins::{BPFFS, PinError, Pins};
 use crate::plane::probe::Book;
 use crate::plane::{Identity, KernelGates, KernelPlane, Plane, PlaneLink, SocketPlane};
-use crate::scheduling;
+use crate::process::exit::{Exit, Refusal};
+use crate::process::scheduling;
 use crate::sys::clock::boot_ns;
 
 /// What the choice needs.

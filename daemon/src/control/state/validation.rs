@@ -114,7 +114,7 @@ impl Shared {
         let nodes = self.nodes.load_full();
         let Some(faults) = job(&nodes)? else { return Ok(None) };
         // A node that is being added is in ringbeat.toml before this daemon reloads, and the command accepts its name.
-        let file = crate::source::text(&self.config_path).unwrap_or_default();
+        let file = crate::configuration::source::text(&self.config_path).unwrap_or_default();
         let added = Config::parse(&file, "", Some(&self.own_name)).map(|config| node_names(&config));
         let mut added = added.unwrap_or_default();
         added.retain(|name| !nodes.contains(name));

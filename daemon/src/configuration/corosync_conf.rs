@@ -10,7 +10,7 @@ use ringbeat_config::KeySet;
 use ringbeat_import::corosync::{ChosenFile, CorosyncConf, choose_file, source_link};
 use ringbeat_import::{Format, ImportError};
 
-use crate::exit::{Exit, Refusal};
+use crate::process::exit::{Exit, Refusal};
 
 /// The node configuration that the command line names.
 static REQUESTED: OnceLock<PathBuf> = OnceLock::new();
@@ -75,7 +75,7 @@ pub(crate) fn link(conf: Option<&Path>, control: &Path) {
     let Some(path) = conf else { return };
     if let Err(error) = std::path::absolute(path).and_then(|path| symlink(path, &link)) {
         tracing::warn!(
-            target: "ringbeatd::start",
+            target: "ringbeatd::process::start",
             "cannot create {}: {error}; run `ringbeat` with --config {}",
             link.display(),
             path.display()

@@ -10,10 +10,10 @@ use ringbeat_config::{Config, KeySet};
 use ringbeat_core::node::admin::IdentityChange;
 use serde::{Deserialize, Serialize};
 
-use crate::electorate;
-use crate::exit::{Exit, Refusal};
-use crate::keys::Keys;
-use crate::persist::StateFile;
+use crate::configuration::keys::Keys;
+use crate::disk::electorate;
+use crate::disk::persist::StateFile;
+use crate::process::exit::{Exit, Refusal};
 use crate::sys::clock::wall_ns;
 use crate::sys::host::hostname;
 

@@ -30,9 +30,9 @@ use ringbeat_config::{Config, ConfigError, Service};
 use thiserror::Error;
 
 pub use self::version::{automatic_version, renumbered};
-use crate::agreed::{config_id, digest_of};
-use crate::persist::StateFile;
-use crate::reserve::Reserve;
+use crate::configuration::agreed::{config_id, digest_of};
+use crate::disk::persist::StateFile;
+use crate::disk::reserve::Reserve;
 
 const HEAD: &str = "# The nodes and votes (id:votes) that this node has run with, the present ones last.\n";
 /// The line between them and the configuration in force.

@@ -23,44 +23,44 @@ use self::plane::{ChosenPlane, PlaneSetup};
 use self::successor::SuccessorCheck;
 pub use self::successor::check;
 use crate::address::AddressThread;
-use crate::agreed;
-use crate::carrier::LOOPBACK;
-use crate::control;
+use crate::configuration::agreed;
+use crate::configuration::keys::{KeySource, Keys};
+use crate::configuration::reload::Reloader;
+use crate::configuration::source::{self, cgroup_name, load};
+use crate::control::server;
 use crate::corosync::{self, CorosyncService};
 use crate::discovery;
-use crate::electorate::Kept;
-use crate::exit::{Exit, Refusal};
+use crate::disk::electorate::Kept;
+use crate::disk::identity::{self, ClusterIdentity};
+use crate::disk::incarnation;
+use crate::disk::persist::{SpaceWatch, lock_file};
+use crate::disk::reserve::{self, Reserve};
+use crate::disk::standing::KeptStanding;
 use crate::failover::{self, Homes, Host, RestartFiles, Seat};
 use crate::freezer::Freezer;
-use crate::identity::{self, ClusterIdentity};
-use crate::incarnation;
-use crate::keys::{KeySource, Keys};
 use crate::messages::{FailoverDoor, FailoverMessage, inbox};
 use crate::meter::Meter;
-use crate::netlink::{Found, Netlink};
+use crate::netstack::carrier::LOOPBACK;
+use crate::netstack::netlink::{Found, Netlink};
 use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::pacemaker::Pacemaker;
-use crate::persist::{SpaceWatch, lock_file};
 use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::chain;
 use crate::plane::pins::{BPFFS, Pins};
 use crate::plane::probe::{self, Book};
 use crate::plane::service_cgroups::ServiceCgroups;
 use crate::plane::{Identity, Others, Plane, PlaneLink};
-use crate::reload::Reloader;
-use crate::reserve::{self, Reserve};
+use crate::process::exit::{Exit, Refusal};
+use crate::process::scheduling;
+use crate::process::stop::{self, Stop};
+use crate::process::witness;
 use crate::ring::{self, RingError, RingPlane};
 use crate::runtime::{AddressPort, KernelPort, NodeInfo, Runtime, StateFiles, Threads};
-use crate::scheduling;
-use crate::source::{self, cgroup_name, load};
-use crate::standing::KeptStanding;
-use crate::stop::{self, Stop};
 use crate::sys::clock::boot_ns;
 use crate::sys::host::hostname;
 use crate::sys::realtime::{self, FAILOVER_PRIORITY, LOOP_PRIORITY, RING_PRIORITY, STORE_PRIORITY};
 use crate::sys::socket::{interface_index, interface_name};
 use crate::sys::sysrq::Sysrq;
-use crate::witness;
 
 /// Starts everything.
 pub fn start(path: &Path) -> Result<Runtime, Refusal> {
@@ -247,7 +247,8 @@ fn start_daemon(
     let pacemaker = Pacemaker::watch(&config, ring.state()).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the threads for Pacemaker: {error}"))
     })?;
-    let validator = crate::state::validation::ProposalValidator::new(&config, path, pacemaker.overlaps());
+    let validator =
+        crate::control::state::validation::ProposalValidator::new(&config, path, pacemaker.overlaps());
     let corosync = listeners.zip(ring.take_corosync());
     let reloader = Reloader {
         path: path.to_owned(),
@@ -261,13 +262,13 @@ fn start_daemon(
     };
     let changes = (validator, Some(reloader), successor);
     let asks =
-        control::start(socket, events, source, ring.state().clone(), changes, (door.clone(), meter), &wake)
+        server::start(socket, events, source, ring.state().clone(), changes, (door.clone(), meter), &wake)
             .map_err(|error| {
-            Refusal::because(
-                Exit::Failed,
-                format!("cannot open the control socket {}: {error}", socket.display()),
-            )
-        })?;
+                Refusal::because(
+                    Exit::Failed,
+                    format!("cannot open the control socket {}: {error}", socket.display()),
+                )
+            })?;
     let corosync = corosync
         .map(|(listeners, ends)| {
             CorosyncService::start(
@@ -386,7 +387,7 @@ fn others(
 fn attach_address_gates(config: &Config, plane: &mut Plane, interfaces: &InterfaceTable) {
     for service in config.services() {
         if let Ok(interface) = interfaces.choose(service.interface(), service.address())
-            && interface_index(&interface).is_ok_and(|it| crate::carrier::unsuited(it).is_none())
+            && interface_index(&interface).is_ok_and(|it| crate::netstack::carrier::unsuited(it).is_none())
         {
             // The main loop tries again, and reports the error.
             let _ = plane.gate(&interface);

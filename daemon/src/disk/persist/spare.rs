@@ -109,7 +109,7 @@ mod tests {
     use std::process::Command;
 
     use super::*;
-    use crate::persist::{StateFile, is_full, is_out_of_space};
+    use crate::disk::persist::{StateFile, is_full, is_out_of_space};
 
     /// Takes every free block and inode.
     fn fill(folder: &Path) {

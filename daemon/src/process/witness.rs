@@ -8,9 +8,9 @@ use std::path::Path;
 use ringbeat_agents::Tree;
 use ringbeat_config::Config;
 
-use crate::exit::{Exit, Refusal};
+use crate::configuration::source::{cgroup_name, load};
 use crate::failover::Starts;
-use crate::source::{cgroup_name, load};
+use crate::process::exit::{Exit, Refusal};
 use crate::sys::{realtime, resident};
 
 /// Refuses a configuration in which this node is no witness.

@@ -13,8 +13,8 @@ use ringbeat_core::failover::inspection::MemberRequest;
 use ringbeat_policy::desired::Notes;
 use tokio::sync::Mutex;
 
+use crate::control::request::ClientRequest;
 use crate::messages::StateDoor;
-use crate::request::ClientRequest;
 
 const GROUP: &str = "ringbeat";
 

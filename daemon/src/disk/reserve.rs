@@ -20,7 +20,7 @@ use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, RecvTimeoutError, Sender, Wake, mailbox};
 use thiserror::Error;
 
-use crate::persist::{BOOT_ID, SpaceWatch, StateFile};
+use crate::disk::persist::{BOOT_ID, SpaceWatch, StateFile};
 
 /// Between two tries of a disk that refuses.
 const AGAIN: Duration = Duration::from_millis(500);

@@ -15,13 +15,15 @@ use ringbeat_corosync::channel::{Update, UpdateSender};
 use ringbeat_mailbox::Sender;
 use tokio::sync::{Notify, oneshot};
 
-use crate::corosync_conf::choose_again;
+use crate::configuration::corosync_conf::choose_again;
+use crate::configuration::keys::{Keys, ROTATION_WAITS, fingerprint};
+use crate::configuration::source;
+use crate::control::state::validation::ProposalValidator;
+use crate::discovery;
 use crate::frontend::events::EventHub;
-use crate::keys::{Keys, ROTATION_WAITS, fingerprint};
 use crate::messages::{MainMessage, Reload, ReloadFailure};
-use crate::state::validation::ProposalValidator;
+use crate::process::logging;
 use crate::sys::clock::boot_ns;
-use crate::{discovery, logging, source};
 
 /// The name of a new cluster key in a report.
 pub(crate) const AUTHKEY: &str = "authkey";

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use crate::persist::StateFile;
+use crate::disk::persist::StateFile;
 
 /// Why there is no incarnation to run as.
 #[derive(Debug, Error)]

@@ -9,13 +9,13 @@ const MODULES: [(LogSubsystem, &[&str]); 6] = [
     (LogSubsystem::Daemon, &["ringbeat"]),
     (
         LogSubsystem::Heartbeat,
-        &["ringbeatd::plane", "ringbeatd::sockets", "ringbeatd::network", "ringbeat_ebpf"],
+        &["ringbeatd::plane", "ringbeatd::netstack::sockets", "ringbeatd::network", "ringbeat_ebpf"],
     ),
     (
         LogSubsystem::Membership,
         &[
             "ringbeatd::runtime",
-            "ringbeatd::electorate",
+            "ringbeatd::disk::electorate",
             "ringbeatd::discovery",
             "ringbeat_core::node::supervisor",
         ],

@@ -12,7 +12,7 @@ use rustix::fs::{FlockOperation, flock};
 
 pub(crate) use self::space::{SpaceWatch, is_full, is_out_of_space, test_write};
 use self::spare::{ReservedFile, allocate};
-use crate::exit::{Exit, Refusal};
+use crate::process::exit::{Exit, Refusal};
 
 /// Has another text after each boot (random(4)).
 pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";

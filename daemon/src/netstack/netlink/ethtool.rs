@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn a_refusal_is_an_ordinary_answer() {
         let mut ethtool = Ethtool::open().unwrap();
-        let loopback = crate::carrier::LOOPBACK;
+        let loopback = crate::netstack::carrier::LOOPBACK;
         assert_eq!(
             (ethtool.moderation(loopback), ethtool.speed(loopback), ethtool.has_lro(loopback)),
             (None, None, false)

@@ -1,0 +1,8 @@
+//! What a node keeps on disk, beside the store of the cluster configuration.
+
+pub mod electorate;
+pub(crate) mod identity;
+pub mod incarnation;
+pub mod persist;
+pub mod reserve;
+pub mod standing;
