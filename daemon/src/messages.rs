@@ -15,7 +15,7 @@ use ringbeat_control::admin::{AdminAction, OperationReport};
 use ringbeat_control::{ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, MemberRequest, Question};
-use ringbeat_core::node::admin::migration::{EngineState, LocalStep};
+use ringbeat_core::node::admin::takeover::{EngineState, LocalStep};
 use ringbeat_core::node::admin::{RecoveryCause, Requester};
 use ringbeat_core::node::controller::{CheckResult, ClaimResult};
 use ringbeat_core::node::floating::AddressOptions;

@@ -16,7 +16,7 @@ use ringbeat_control::{Event, FailedAction, FenceDeviceReport, NodeBuild, Servic
 use ringbeat_core::failover::inspection::{health_message, health_report};
 use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::node::admin::migration::EngineState;
+use ringbeat_core::node::admin::takeover::EngineState;
 use ringbeat_core::node::controller::{CheckResult, Controller};
 use ringbeat_policy::desired::Role;
 use ringbeat_policy::plan::Task;

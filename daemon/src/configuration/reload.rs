@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use ringbeat_cluster::mutation::Mutation;
 use ringbeat_config::{Config, KeyChange, ReloadPlan};
 use ringbeat_control::{ChangedKey, ErrorReply, Event, ReloadReport, code};
+use ringbeat_core::mutation::Mutation;
 use ringbeat_corosync::channel::{Update, UpdateSender};
 use ringbeat_mailbox::Sender;
 use tokio::sync::{Notify, oneshot};

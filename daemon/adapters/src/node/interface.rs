@@ -10,7 +10,7 @@ use ringbeat_control::{Event, MeasureRequest};
 use ringbeat_core::failover::inspection::{Finding, MemberQuery, Question, StartTest};
 use ringbeat_core::failover::{Act, Ended, Key, StoredReport, Told, Version};
 use ringbeat_core::node::admin::ReloadOrder;
-use ringbeat_core::node::admin::migration::{EngineState, LocalStep};
+use ringbeat_core::node::admin::takeover::{EngineState, LocalStep};
 use ringbeat_core::node::controller::{AttributeRefusal, CheckResult, ClaimResult, ClaimRun};
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::restart::RunningState;

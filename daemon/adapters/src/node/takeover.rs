@@ -8,7 +8,7 @@ use ringbeat_admin::former_engine::TakeoverAnswer;
 use ringbeat_core::failover::inspection::{Finding, Question, TakeoverQuery};
 use ringbeat_core::failover::{Ended, Input, Key};
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::node::admin::migration::{EngineKind, EngineState, LocalStep, TakeoverWatch, WatchAction};
+use ringbeat_core::node::admin::takeover::{EngineKind, EngineState, LocalStep, TakeoverWatch, WatchAction};
 use ringbeat_policy::desired::{Desired, Kind};
 
 use super::{FailoverNode, JobOwner, NodeOutput};

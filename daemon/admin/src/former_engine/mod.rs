@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use ringbeat_core::node::admin::migration::{EngineKind, LocalStep, TakeoverStage};
+use ringbeat_core::node::admin::takeover::{EngineKind, LocalStep, TakeoverStage};
 use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_policy::desired::Desired;
 

@@ -1,6 +1,6 @@
 //! What the members tell `cluster takeover`.
 
-use ringbeat_core::node::admin::migration::TakeoverStage;
+use ringbeat_core::node::admin::takeover::TakeoverStage;
 use ringbeat_policy::desired::MigrationPhase;
 use serde::{Deserialize, Serialize};
 

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringbeat_cluster::membership::Membership;
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_control::{FenceDeviceReport, ServiceRestarts};
-use ringbeat_core::node::admin::migration::EngineState;
+use ringbeat_core::node::admin::takeover::EngineState;
 
 pub use self::cache::ReadinessCache;
 pub(crate) use self::drills::mark_untested;

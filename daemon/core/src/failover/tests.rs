@@ -12,12 +12,12 @@ mod migrations;
 mod notices;
 mod operations;
 mod pair;
+mod prepared;
 mod recovery;
 mod repairs;
 mod requests;
 mod restarts;
 mod single;
-mod takeover;
 mod unique;
 mod witness;
 

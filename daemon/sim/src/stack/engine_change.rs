@@ -5,7 +5,7 @@
 
 use ringbeat_cluster::slots::bits;
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::node::admin::migration::{EngineKind, ResourceOwner, TakeoverStep};
+use ringbeat_core::node::admin::takeover::{EngineKind, ResourceOwner, TakeoverStep};
 use ringbeat_policy::FENCE_TURN_MS;
 use ringbeat_policy::Score;
 use ringbeat_policy::desired::{Migration, NoQuorumPolicy};

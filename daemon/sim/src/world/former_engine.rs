@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ringbeat_adapters::node::NodeInput;
 use ringbeat_cluster::slots::bits;
 use ringbeat_core::failover::Key;
-use ringbeat_core::node::admin::migration::{EngineKind, EngineState, LocalStep, TakeoverStage};
+use ringbeat_core::node::admin::takeover::{EngineKind, EngineState, LocalStep, TakeoverStage};
 use ringbeat_core::node::floating::{Input, Report};
 use ringbeat_policy::desired::Role;
 

@@ -6,7 +6,7 @@ use ringbeat_cluster::slots::bits;
 use ringbeat_cluster::state::{Change, Entry, Origin, Standing};
 use ringbeat_control::FailoverPhase;
 use ringbeat_core::failover::inspection::TakeoverQuery;
-use ringbeat_core::node::admin::migration::{
+use ringbeat_core::node::admin::takeover::{
     EngineKind, EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStage, TakeoverStep,
 };
 use ringbeat_policy::desired::{Desired, Migration, MigrationPhase, Notes};

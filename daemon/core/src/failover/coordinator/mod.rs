@@ -13,7 +13,7 @@
 //! | `limits`, `load` | what a partition may plan; how many actions may run at once |
 //! | `backoff` | the pauses of an action that is repeated |
 //! | `fencing` | which member fences, and when it retries |
-//! | `takeover` | prepared takeovers of floating IPs |
+//! | `prepared` | prepared takeovers of floating IPs |
 //! | `failback`, `migration` | failback delays; waits for live migrations |
 //! | `meta` | the meta attributes of actions |
 //! | `history` | when fail counts and the fencing history are persisted |
@@ -27,8 +27,8 @@ mod limits;
 mod load;
 mod meta;
 mod migration;
+mod prepared;
 mod recheck;
-mod takeover;
 mod transition;
 
 use std::collections::BTreeSet;
@@ -41,7 +41,7 @@ use self::fencing::schedule_retry;
 use self::history::HistoryWriter;
 pub(super) use self::interface::{CoordinatorInput, CoordinatorOutput};
 use self::interface::{Outbox, Timer};
-use self::takeover::Takeovers;
+use self::prepared::Takeovers;
 use self::transition::Desk;
 use super::catalogue::Catalogue;
 use super::context::NodeContext;

@@ -13,18 +13,18 @@
 //! | `node` | views, configurations, the watchdog and shutdown |
 //! | `primary` | primaries that the lease protects |
 //! | `rejoin` | the scores of replicas after a missed view |
-//! | `takeover` | prepared starts of floating IPs |
+//! | `prepared` | prepared starts of floating IPs |
 //! | `restart` | what the next daemon gets |
 
 mod actions;
 mod interface;
 mod node;
 mod own;
+mod prepared;
 mod primary;
 mod queries;
 mod rejoin;
 mod restart;
-mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

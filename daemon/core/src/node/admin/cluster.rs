@@ -17,16 +17,16 @@ use serde::{Deserialize, Serialize};
 
 use super::drill::{self, DrillStep};
 use super::journal::OperationJournal;
-use super::migration::MigrationOverride;
 use super::phases::{self, PhaseClock, TargetResources};
 use super::precedence::{ClusterStart, OverruledDrills};
 use super::recovery::{self, RecoveryPlan, RunningRecovery};
 use super::silence::{self, SilenceWatch};
+use super::takeover::MigrationOverride;
 use super::{
     AdminOperation, AdminProgress, AdminRequest, HostAction, HostStep, OperationName, RefusalReason,
     Requester, WaitReason,
 };
-use super::{migration, refresh, uncommitted};
+use super::{refresh, takeover, uncommitted};
 use crate::failover::{Failover, Member, Refresh};
 use crate::mutation::Mutation;
 use crate::node::messages::SilenceOrder;
@@ -196,7 +196,7 @@ impl AdminMachine {
         let mut desired = if self.mutation == Mutation::TrialIgnored {
             Arc::clone(configured)
         } else {
-            super::migration::in_force(configured, self.migration_override)
+            super::takeover::in_force(configured, self.migration_override)
         };
         if self.has_former_defaults {
             Arc::make_mut(&mut desired).set_pacemaker_defaults();
@@ -583,7 +583,7 @@ impl AdminMachine {
             OperationKind::Silence(_) => OperationName::Silence(it.node.clone().unwrap_or_default()),
             OperationKind::DrillFencing => OperationName::Drill(None, it.node.clone().unwrap_or_default()),
         };
-        all.extend(migration::report(facts).filter(|_| id.is_none()));
+        all.extend(takeover::report(facts).filter(|_| id.is_none()));
         let is_meant = |it: &&StoredOperation| id.map_or(!it.phase.has_ended(), |id| it.id == id);
         let storing = AdminProgress::Waiting(WaitReason::Store);
         for it in self.journal.uncommitted().filter(is_meant) {

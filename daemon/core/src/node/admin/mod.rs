@@ -21,7 +21,6 @@ mod drill;
 mod identity;
 mod journal;
 mod keys;
-pub mod migration;
 mod node_change;
 mod phases;
 mod placement;
@@ -31,6 +30,7 @@ mod recovery;
 mod refresh;
 mod resource_reload;
 mod silence;
+pub mod takeover;
 mod uncommitted;
 
 pub use self::cluster::{AdminMachine, SavedOperations};
@@ -39,7 +39,6 @@ pub use self::daemon_restart::{DaemonRestart, RestartConditions, RestartObstacle
 pub use self::drill::{drill_fencing_reason, drill_restarts, plan_drill};
 pub use self::identity::IdentityChange;
 pub use self::keys::KeyChange;
-pub(crate) use self::migration::withheld;
 pub use self::node_change::{
     LeaverError, NodeChange, change_progress, check_leaver, first_version, version_to_adopt,
 };
@@ -54,3 +53,4 @@ pub use self::resource_reload::{ReloadError, ReloadOrder, ReloadResults};
 pub use self::silence::{
     SILENCE_END_REASON, SILENCE_MAX_MS, SILENCE_REASON, plan_silence, silence_protection_ms,
 };
+pub(crate) use self::takeover::withheld;

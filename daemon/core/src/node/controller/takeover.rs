@@ -1,4 +1,4 @@
-//! Connects the [watch of a takeover](crate::node::admin::migration) to the controller.
+//! Connects the [watch of a takeover](crate::node::admin::takeover) to the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use ringbeat_policy::unplanned_turn_wait_ms;
 
 use super::Controller;
 use crate::failover::Version;
-use crate::node::admin::migration::{EngineState, MigrationOverride, TakeoverFacts};
+use crate::node::admin::takeover::{EngineState, MigrationOverride, TakeoverFacts};
 
 impl Controller {
     /// None without a configuration. `report_of` gives another member's report by its slot.

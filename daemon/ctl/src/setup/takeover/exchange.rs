@@ -11,7 +11,7 @@ use ringbeat_admin::overview::current_failures;
 use ringbeat_admin::span::Span;
 use ringbeat_core::failover::inspection::TakeoverQuery;
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::node::admin::migration::{
+use ringbeat_core::node::admin::takeover::{
     EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStep,
 };
 use ringbeat_policy::Status;

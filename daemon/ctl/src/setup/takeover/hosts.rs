@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use ringbeat_admin::former_engine::{FORGET, TakeoverFiles, locked, record};
 use ringbeat_admin::shell::quoted;
 use ringbeat_config::NodeAddress;
-use ringbeat_core::node::admin::migration::{ResourceOwner, TakeoverStage};
+use ringbeat_core::node::admin::takeover::{ResourceOwner, TakeoverStage};
 
 use super::keepalived::Keepalived;
 use super::pacemaker::Pacemaker;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ringbeat_admin::former_engine::keepalived::{self, DUMP, START};
 use ringbeat_admin::former_engine::record;
-use ringbeat_core::node::admin::migration::{EngineKind, TakeoverStage};
+use ringbeat_core::node::admin::takeover::{EngineKind, TakeoverStage};
 use ringbeat_policy::Status;
 use ringbeat_policy::desired::Resource;
 use ringbeat_policy::scene::{holders, settle};

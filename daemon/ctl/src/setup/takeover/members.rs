@@ -7,7 +7,7 @@ use ringbeat_admin::former_engine::TakeoverAnswer;
 use ringbeat_control::admin::{self, AdminAction};
 use ringbeat_control::{FencingOutcome, StoreState};
 use ringbeat_core::failover::inspection::TakeoverQuery;
-use ringbeat_core::node::admin::migration::ResourceOwner;
+use ringbeat_core::node::admin::takeover::ResourceOwner;
 use ringbeat_policy::desired::Desired;
 
 use super::refusal;

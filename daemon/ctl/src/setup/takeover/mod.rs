@@ -13,7 +13,7 @@ use clap::Args;
 use ringbeat_admin::former_engine::TakeoverAnswer;
 use ringbeat_admin::outlook::{Outlook, short_list};
 use ringbeat_admin::span::Span;
-use ringbeat_core::node::admin::migration::{EngineKind, ResourceOwner};
+use ringbeat_core::node::admin::takeover::{EngineKind, ResourceOwner};
 use ringbeat_policy::Status;
 use ringbeat_policy::desired::{Desired, Kind};
 use ringbeat_policy::scene::{holders, is_cloned};

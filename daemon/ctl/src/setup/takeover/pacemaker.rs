@@ -8,7 +8,7 @@ use ringbeat_admin::former_engine::record;
 use ringbeat_admin::replacement::handler_bans;
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::shell::quoted;
-use ringbeat_core::node::admin::migration::{EngineKind, TakeoverStage};
+use ringbeat_core::node::admin::takeover::{EngineKind, TakeoverStage};
 use ringbeat_import::cib::{Cib, CibOptions};
 use ringbeat_policy::desired::{Desired, Kind, Meta};
 

@@ -1,7 +1,7 @@
 //! During a takeover and its way back, the two engines never move resources at once, and nothing serves twice.
 
 use ringbeat_cluster::slots::bits;
-use ringbeat_core::node::admin::migration::EngineKind;
+use ringbeat_core::node::admin::takeover::EngineKind;
 
 use super::single_active;
 use crate::invariants::Broken;

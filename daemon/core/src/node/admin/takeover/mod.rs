@@ -1,7 +1,7 @@
 //! A trial, a takeover and its way back. Their state is the table `[migration]`. See docs/design/takeover.md.
 
 mod engine;
-mod takeover;
+mod steps;
 mod watch;
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use ringbeat_policy::desired::{Desired, Kind, MigrationPhase};
 use ringbeat_policy::plan::Task;
 
 pub use self::engine::{EngineKind, EngineState, TakeoverStage};
-pub use self::takeover::{EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStep};
+pub use self::steps::{EngineStep, ResourceOwner, StepResult, TakeoverMachine, TakeoverStep};
 pub use self::watch::{LocalStep, MigrationOverride, TakeoverFacts, TakeoverWatch, WatchAction};
 
 use super::{AdminOperation, ClusterFacts, HostAction, OperationName};
