@@ -138,11 +138,12 @@ impl Controller {
         let signals: Vec<NodeSignal> = ports.into_iter().map(NodeSignal::FaultyPort).collect();
         let before = self.machine.member().signals(SignalKind::FaultyPort).map(|signal| signal.name());
         let mended: Vec<_> = before.filter(|name| signals.iter().all(|it| it.name() != *name)).collect();
-        for change in mended
+        // New faults come first. The coordinator may plan between two signals, and must not find the node without any.
+        let changes = signals
             .into_iter()
-            .map(SignalChange::Retract)
-            .chain(signals.into_iter().map(SignalChange::Publish))
-        {
+            .map(SignalChange::Publish)
+            .chain(mended.into_iter().map(SignalChange::Retract));
+        for change in changes {
             self.publish(change);
         }
     }
