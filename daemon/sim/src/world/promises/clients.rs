@@ -17,6 +17,7 @@ use crate::world::facts::ports::SLACK_NS;
 use crate::world::facts::related;
 use crate::world::host::configured_address;
 use crate::world::plan::{Fault, MS};
+use crate::world::story::Deed;
 use crate::world::{BEGIN_NS, World};
 
 /// A floating IP has moved within this time of the last change.
@@ -131,7 +132,12 @@ fn witness_left_out(world: &World) -> Option<Broken> {
     let is_idle = machine.agents.running.is_empty() && machine.host.addresses.is_empty();
     let server = bits(better_nodes(world, node)).next()?;
     let members = world.nodes[usize::from(server)].membership().installed().view.members;
-    (is_idle && members >> witness & 1 == 0 && world.facts.network.can_join(server, witness))
+    // Without its store, the node does not know that there is a client network.
+    let has_lost_store: bool =
+        world.upper.story.deeds.iter().any(|(_, deed)| matches!(deed, Deed::Lose(slot) if *slot == node));
+    let is_left_out: bool =
+        is_idle && members >> witness & 1 == 0 && world.facts.network.can_join(server, witness);
+    (is_left_out && !Exemption::LostStore.excuses(has_lost_store))
         .then(|| ("witness_votes", format!("{node} is cut off and idle, and keeps the witness out")))
 }
 
@@ -233,6 +239,11 @@ pub(crate) fn has_started_in_outage(world: &World) -> bool {
     let mut started = world.nodes.iter().map(|node| node.daemon.started_ns);
     started.any(|at_ns| at_ns > BEGIN_NS + SLACK_NS && world.now_ns < at_ns + CHECKED_NS)
         && world.slots(|slot| world.reaches_clients(slot) && world.upper.story.witness != Some(slot)) == 0
+}
+
+/// Whether another server reaches the clients, and this one does not.
+pub(crate) fn has_better_node(world: &World, slot: u8) -> bool {
+    !world.reaches_clients(slot) && better_nodes(world, slot) != 0
 }
 
 const fn is_of_clients(fault: Fault) -> bool {

@@ -134,6 +134,7 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         || follows_clients
         || is_loose && clients::is_checking(world) && world.reaches_clients(slot)
         || prefers_other && clients::has_started_in_outage(world)
+        || prefers_other && clients::is_checking(world) && clients::has_better_node(world, slot)
         || absent >> slot & 1 == 1
         || episode.doubled.contains(name)
         || failures.any_of(desired, &names)
