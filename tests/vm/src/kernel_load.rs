@@ -14,6 +14,10 @@ use crate::report::TestReport;
 use crate::small_guest::SmallGuest;
 
 const PROBE: &str = "ringbeatd --probe";
+/// Has the probe log each program with the instructions that the verifier has read.
+const COUNTED: &str = "RINGBEAT_LOG=ringbeatd::plane::programs=debug";
+/// Those of all programs on Linux 6.1, with a tenth to spare. Each start of a daemon without pins waits for them.
+const INSTRUCTIONS_MAX: u64 = 235_000;
 /// The probe fails on Linux 5.10, which has only these features.
 const FEATURES_OF_5_10: [&str; 4] = ["crash_evidence", "address_gate", "service_gate", "pins"];
 
@@ -52,11 +56,19 @@ fn boot(cache: &CacheDirectory, kernel: &str, bin_dir: &Path, script: Option<&Pa
     };
     let read =
         |path: &Path| fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
-    let (code, printed) = guest.run(cache, &script.map_or(Ok(PROBE.to_owned()), read)?)?;
+    let (code, printed) = guest.run(cache, &script.map_or(Ok(format!("{COUNTED} {PROBE} 2>&1")), read)?)?;
     if GuestPlatform::of_kernel(kernel) == GuestPlatform::Debian11 && script.is_none() {
         return ensure_features(&printed, &FEATURES_OF_5_10);
     }
     ensure!(code == 0, "exit code {code}");
+    if kernel == "6.1" && script.is_none() {
+        let counts = printed.split_whitespace().filter_map(|word| word.strip_prefix("instructions="));
+        let total: u64 = counts.map(str::parse::<u64>).sum::<Result<u64, _>>()?;
+        ensure!(
+            (1..=INSTRUCTIONS_MAX).contains(&total),
+            "the verifier has read {total} instructions; the limit is {INSTRUCTIONS_MAX}"
+        );
+    }
     Ok(())
 }
 

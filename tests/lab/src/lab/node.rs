@@ -238,12 +238,7 @@ impl Node<'_> {
     }
 
     /// Waits until the daemon answers on its control socket; fails at once if it dies.
-    ///
-    /// The time for verifying its BPF programs is added to `patience`.
     pub fn wait_ready(&self, patience: Duration) -> Result<()> {
-        /// That takes over a second of CPU time for each daemon, and those of several labs share two cores.
-        const VERIFIER_TIME: Duration = Duration::from_secs(20);
-        let patience: Duration = patience + VERIFIER_TIME;
         let socket = self.socket()?;
         let end = Instant::now() + patience;
         let is_corosync = self.engine()? == Some(Engine::Corosync);
