@@ -57,7 +57,10 @@ pub(crate) fn run_one(name: &str, lab: &str) -> ExitCode {
         println!("there is no test {name}");
         return ExitCode::FAILURE;
     };
-    let Err(error) = (test.run)(&mut Ctx { name: lab.to_owned() }) else { return ExitCode::SUCCESS };
+    let Err(error) = (test.run)(&mut Ctx { name: lab.to_owned(), is_timed: crate::timed::is_timed(test) })
+    else {
+        return ExitCode::SUCCESS;
+    };
     println!("{}", format!("{error:#}").trim().replace('\n', " | "));
     match error {
         error if error.is::<Skip>() => ExitCode::from(SKIPPED),

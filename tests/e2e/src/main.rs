@@ -102,6 +102,7 @@ mod support;
 mod survivor;
 mod sysrq;
 mod takeover;
+mod timed;
 mod timing;
 mod transitions;
 mod truth;
@@ -194,6 +195,7 @@ fn optimized_daemon() -> Result<std::path::PathBuf> {
 #[derive(Debug)]
 pub(crate) struct Ctx {
     name: String,
+    is_timed: bool,
 }
 
 /// The error of a test that finds that it cannot run here. It counts as skipped; under `CI=true`, as failed.
@@ -212,8 +214,9 @@ impl Ctx {
     /// The usual lab of three nodes and two links, under the test's name.
     #[must_use]
     pub(crate) fn spec(&self) -> LabSpec {
-        // `lan`: what a test claims must not hang on a stall of the machine; the benches are about `fast`.
-        LabSpec { name: self.name.clone(), profile: "lan".to_owned(), ..LabSpec::default() }
+        // What a test claims must not hang on a stall of the machine; the benches are about `fast`.
+        let profile: &str = if self.is_timed { "lan" } else { LabSpec::RELAXED };
+        LabSpec { name: self.name.clone(), profile: profile.to_owned(), ..LabSpec::default() }
     }
 
     /// The name of another lab of the same test.

@@ -16,6 +16,8 @@ use super::{
     topology::{SERVICE, addresses, interface, networks, node_name},
 };
 
+const TIMING_KEYS: [&str; 3] = ["interval_us", "count", "timeout_ms"];
+
 /// The size of the authkey.
 const KEY_BYTES: usize = 256;
 
@@ -63,7 +65,12 @@ fn text(spec: &LabSpec) -> String {
         let network = if spec.ipv6 { v6 } else { v4 };
         let interface = interface(link);
         _ = writeln!(toml, "\n[[link]]\nid = {link}\ninterface = \"{interface}\"\nnetwork = \"{network}\"");
-        _ = writeln!(toml, "profile = \"{}\"", spec.profile);
+        let has_own_timing: bool = TIMING_KEYS.iter().any(|key| spec.link_extra.contains_key(*key));
+        _ = match spec.profile.as_str() {
+            LabSpec::RELAXED if has_own_timing => writeln!(toml, "profile = \"lan\""),
+            LabSpec::RELAXED => writeln!(toml, "interval_us = 20000\ncount = 5"),
+            profile => writeln!(toml, "profile = \"{profile}\""),
+        };
         push(&mut toml, &spec.link_extra);
     }
     for id in 1..=spec.nodes {

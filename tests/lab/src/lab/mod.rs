@@ -103,6 +103,11 @@ pub struct LabSpec {
     pub systemd: bool,
 }
 
+impl LabSpec {
+    /// In place of a profile: a timeout of 100 ms, unless `link_extra` has a timing.
+    pub const RELAXED: &str = "relaxed";
+}
+
 impl Default for LabSpec {
     fn default() -> Self {
         Self {
