@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-const NEEDS: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Releases];
+pub(crate) const NEEDS: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Releases];
 
 /// `xtask/src/old_releases.rs` has its commit.
 const RELEASE: &str = "0.5.0";
@@ -37,7 +37,7 @@ pub(super) const TESTS: &[Test] = &[
 ];
 
 /// The longest time without an answer during a rolling upgrade: less than a failover takes.
-const SILENCE_MS: u64 = 20;
+pub(crate) const SILENCE_MS: u64 = 20;
 const MANY_ADDRESSES: u32 = 260;
 const DATABASE: &str = "[defaults]\nresource_stickiness = 100\n[[resource]]\nname = 'database'\nkind = 'ocf'\nagent = 'heartbeat:Dummy'\n";
 /// Commands that change nothing.
@@ -69,12 +69,7 @@ struct OldCluster {
 
 impl OldCluster {
     fn start(ctx: &Ctx) -> Result<Self> {
-        let (mut spec, folder) =
-            (ctx.spec(), program("ringbeatd")?.with_file_name("../releases").join(RELEASE));
-        ensure!(
-            folder.exists(),
-            Skip(format!("no release {RELEASE}; run `cargo xtask build --old-releases`"))
-        );
+        let (mut spec, folder) = (ctx.spec(), release_folder()?);
         patient(&mut spec);
         let cluster = Self { lab: Lab::up(spec)?, folder };
         for node in cluster.lab.nodes() {
@@ -140,7 +135,14 @@ impl OldCluster {
     }
 }
 
-fn restart_gracefully(node: &Node<'_>, next: &StartOptions) -> Result<()> {
+/// The executables of the previous release.
+pub(crate) fn release_folder() -> Result<PathBuf> {
+    let folder: PathBuf = program("ringbeatd")?.with_file_name("../releases").join(RELEASE);
+    ensure!(folder.exists(), Skip(format!("no release {RELEASE}; run `cargo xtask build --old-releases`")));
+    Ok(folder.canonicalize()?)
+}
+
+pub(crate) fn restart_gracefully(node: &Node<'_>, next: &StartOptions) -> Result<()> {
     client(node)?.handover(AWAY_MS - 1000)?;
     node.stop(PATIENCE)?;
     node.start(next)?;

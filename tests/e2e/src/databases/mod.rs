@@ -8,6 +8,7 @@ pub(super) mod fault_series;
 mod mariadb;
 mod postgres;
 mod redis;
+mod upgrade;
 mod writer;
 
 use std::{
@@ -82,6 +83,7 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test { name: "databases/outages_of_pgsql", needs: SWEEP, timeout: LONG, run: postgres::outages_of_pgsql },
     Test { name: "databases/outages_of_paf", needs: SWEEP, timeout: LONG, run: postgres::outages_of_paf },
+    Test { name: "releases/database", needs: crate::releases::NEEDS, timeout: LONG, run: upgrade::of_paf },
     Test { name: "comparison/killed_nginx", needs: SERIES, timeout: HOURS, run: comparison::killed_nginx },
     Test { name: "comparison/killed_pgsql", needs: SERIES, timeout: HOURS, run: comparison::killed_pgsql },
     Test {
