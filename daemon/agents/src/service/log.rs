@@ -71,6 +71,10 @@ pub(super) async fn follow(mut pipe: Receiver, resource: String, teller: Rc<Tell
         text.truncate(before + length);
         if second.elapsed() >= Duration::from_secs(1) {
             (second, told, told_lines) = (Instant::now(), 0, 0);
+            // In a flood of short lines no piece is within the limit, and the log would never hear of it.
+            if skipped.dropped > 0 {
+                skipped.flush(&resource, &teller);
+            }
         }
         let whole = match text.iter().rposition(|byte| *byte == b'\n') {
             Some(last) => last + 1,
