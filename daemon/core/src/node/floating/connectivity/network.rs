@@ -303,6 +303,10 @@ impl ClientNetwork {
         // Nor does it wait for news of a router then, if it gets answers.
         if state == PortState::CutOffHolder && self.any.has_answered && self.any.misses == 0 {
             self.alone_ns = 0;
+            // A neighbour's answer is more than a holder has that gets none at all.
+            if self.is_unchecked() && question.is_some_and(|question| question.loss == Loss::All) {
+                self.verdict = Verdict::Connected;
+            }
         }
         // Hosted servers often have a subnet each. A peer's gateway then speaks against this node only if its own used to answer.
         if let Some(proof) =
