@@ -197,6 +197,16 @@ fn is_move_needed(world: &World, (from, left_ns): (u8, u64), to: u8) -> bool {
     if Exemption::NoThirdHost.excuses(!has_router && world.plan.faults.iter().any(|it| is_detached(it.2))) {
         return true;
     }
+    // To two nodes behind one lost uplink the router is dead for all, so a preference counts again once a port has recovered.
+    let locations = world.facts.desired().into_iter().flat_map(|desired| &desired.locations);
+    let is_preferred: bool = locations
+        .filter(|it| it.score.is_some_and(|score| !score.is_never()))
+        .any(|it| it.node == Some(format!("n{to}")));
+    let shares_uplink: bool =
+        source.failed_ns.is_some() && world.reaches_node(from, to) && !can_prove(world, from, to);
+    if is_preferred && shares_uplink && world.now_ns + SLACK_NS >= target.mended_ns + RECOVERY_NS {
+        return true;
+    }
     // Where nothing else goes wrong and the heartbeats have a network of their own, every move must be for the clients.
     let is_same_outage =
         |worse_ns: u64| target.failed_ns.is_none() && source.failed_ns.is_some_and(|it| it <= worse_ns);
