@@ -154,7 +154,7 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
         return Some(Intended::ChangedParameters);
     }
     if let ["restart", name, ..] = history.action[..]
-        && explains(name)
+        && history.members(name).into_iter().any(explains)
         && !ours.failed
         && ours.has_same_state(&Outcome { fenced: BTreeSet::new(), ..history.before.clone() })
     {
