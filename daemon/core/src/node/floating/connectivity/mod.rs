@@ -186,7 +186,8 @@ impl Connectivity {
             self.take_answers(&mut context);
         }
         for (name, network) in &mut self.networks {
-            network.is_holder = network.is_cut_off()
+            // The verdict may fall in this round, and its message has to say whether this node is a holder.
+            network.is_holder = (network.is_cut_off() || network.proven_peers().1 != 0)
                 && table.records.values().any(|it| it.is_held() && it.interface == *name);
             network.tick(&mut context);
             // Announcements were lost in the silence, and the switch may have forgotten a virtual MAC address.
