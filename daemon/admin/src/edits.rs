@@ -382,6 +382,25 @@ then = "web"
         text
     }
 
+    #[test]
+    fn a_resource_that_is_added_after_an_import_is_watched() {
+        let text = after("[defaults]\ndefault_monitor = false\n", |draft, ground| {
+            let fresh = Fresh {
+                name: "db",
+                agent: "ocf:heartbeat:Dummy",
+                settings: &[],
+                operations: &[],
+                command: &[],
+                group: None,
+                is_cloned: false,
+                is_disabled: false,
+            };
+            add(draft, &ground.desired.defaults, fresh)
+        });
+        let desired: Desired = toml::from_str(&text).expect("a desired state");
+        assert!(desired.effective_meta(&desired.resources[0]).has_default_monitor(), "{text}");
+    }
+
     /// `golden/edits.txt`
     #[test]
     fn edits_touch_nothing_else() {
