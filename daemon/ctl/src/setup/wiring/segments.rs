@@ -95,7 +95,10 @@ impl Cabling {
                     self.notes.push(left_out(&port.name, nodes[node], &segment[&node]))
                 }
                 Some(segment) => drop(segment.insert(node, port.name.clone())),
-                None if port.has_carrier => segments.push(Segment::from([(node, port.name.clone())])),
+                // The peer on a direct cable may have ended its probe first, and taken the carrier away.
+                None if port.has_carrier || !port.hears.is_empty() => {
+                    segments.push(Segment::from([(node, port.name.clone())]));
+                }
                 None => {}
             }
         }
@@ -199,6 +202,18 @@ mod tests {
         assert!(notes.len() == 1 && notes[0].contains("b and a on n0 are crossed"), "{notes:?}");
         assert!(cabling(2, &["0a 1b", "0b 1a"]).1[0].contains("on n1 are crossed"));
         assert_eq!(cabling(2, &["0a 1x", "0b 1y"]).1, [""; 0]);
+    }
+
+    #[test]
+    fn a_cable_counts_whichever_end_was_taken_down_first() {
+        for first in 0..2 {
+            let end = |node: u8| {
+                let hears = vec![(1 - node, "a".to_owned())];
+                vec![ProbedPort { name: "a".to_owned(), has_carrier: node == first, heard_by: None, hears }]
+            };
+            let found = Cabling::new(&["n0", "n1"], &[end(0), end(1)]);
+            assert!(found.links.len() == 1 && found.notes.is_empty(), "{found:?}");
+        }
     }
 
     #[test]
