@@ -15,7 +15,7 @@ use crate::{
         expect::{Ear, PATIENCE, all_up, client, status, wait},
         floating_ip::{LONG, holder},
         holder_watch::{Watch, is_running},
-        node_config::{all_quorate, configure, restart},
+        node_config::{all_quorate, configure, is_done, restart},
     },
 };
 
@@ -319,10 +319,7 @@ fn another_rule(ctx: &mut Ctx) -> Result<()> {
     all_quorate(&lab)?;
     let n1 = lab.node("n1")?;
     let plain = std::fs::read_to_string(n1.etc().join("ringbeat.toml"))?;
-    wait("n1 has stored the rule in force", || {
-        let stored = std::fs::read_to_string(n1.var().join("electorate"));
-        Ok(stored.is_ok_and(|text| text.contains("[configuration]")))
-    })?;
+    is_done(&lab, &["n1", "n2", "n3"], 3)?;
     for rule in ["wait_for_all = true", "auto_tie_breaker = true"] {
         ctx.step(rule);
         let mut ear = Ear::on(&lab.node("n2")?)?;

@@ -6,7 +6,7 @@ use crate::{
     ALL, Broken, Ctx, TIMEOUT, Test,
     support::{
         expect::{Ear, PATIENCE, all_up, quiet, status},
-        node_config::{all_quorate, configure, restart},
+        node_config::{all_quorate, configure, is_done, restart},
     },
 };
 
@@ -17,7 +17,7 @@ pub(super) const TESTS: &[Test] =
 fn other_content(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(ctx.spec())?;
     all_up(&lab)?;
-    all_quorate(&lab)?;
+    is_done(&lab, &["n1", "n2", "n3"], 3)?;
     let n1 = lab.node("n1")?;
     let mut ear = Ear::on(&lab.node("n2")?)?;
     configure(&n1, |text| {
