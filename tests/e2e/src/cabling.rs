@@ -7,7 +7,7 @@ use ringbeat_admin::ports::HostPorts;
 use ringbeat_lab::{Lab, LabSpec};
 
 use crate::{
-    ALL, Ctx, Test,
+    ALL, ALONE, Ctx, Test,
     support::{
         commands::{output, prints, shell},
         expect::{PATIENCE, all_up, link},
@@ -20,8 +20,9 @@ use crate::{
 };
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "cabling/two_switches", needs: ALL, timeout: LONG, run: two_switches },
-    Test { name: "cabling/mesh", needs: ALL, timeout: LONG, run: mesh },
+    // `qualify` tests the fastest profiles on all nodes at once, in real-time threads that fill both cores.
+    Test { name: "cabling/two_switches", needs: ALONE, timeout: LONG, run: two_switches },
+    Test { name: "cabling/mesh", needs: ALONE, timeout: LONG, run: mesh },
     Test { name: "cabling/added_link", needs: ALL, timeout: LONG, run: added_link },
 ];
 

@@ -7,7 +7,7 @@ use ringbeat_lab::{Cut, Lab, StartOptions};
 use rustix::process::Signal;
 
 use crate::{
-    ALL, Ctx, Test,
+    ALL, ALONE, Ctx, Test,
     support::{
         expect::{all_up, status, wait},
         floating_ip::{ADDRESS, holder, whole},
@@ -17,8 +17,9 @@ use crate::{
 };
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "long_timeouts/clean_shutdown", needs: ALL, timeout: LONG, run: clean_shutdown },
-    Test { name: "long_timeouts/killed_daemon", needs: ALL, timeout: LONG, run: killed_daemon },
+    // Another lab can hold the kernel's RTNL lock for 300 ms, which delays the address.
+    Test { name: "long_timeouts/clean_shutdown", needs: ALONE, timeout: LONG, run: clean_shutdown },
+    Test { name: "long_timeouts/killed_daemon", needs: ALONE, timeout: LONG, run: killed_daemon },
     Test { name: "long_timeouts/excluded_standby", needs: ALL, timeout: LONG, run: excluded_standby },
 ];
 
