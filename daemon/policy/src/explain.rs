@@ -12,10 +12,11 @@ use super::score::Score;
 /// Somebody wants it to run nowhere.
 const TARGET_ROLE: &str = "target_role is stopped";
 const ALL_STOPPED: &str = "stop_all_resources is set";
+const REMOVED: &str = "it is no longer configured";
 
 /// Whether somebody wants a resource to run nowhere, by the reason that a plan gives.
 pub fn is_wish(reason: &str) -> bool {
-    [TARGET_ROLE, ALL_STOPPED].contains(&reason)
+    [TARGET_ROLE, ALL_STOPPED, REMOVED].contains(&reason)
 }
 
 impl Board<'_> {
@@ -62,7 +63,7 @@ impl Board<'_> {
             Reason::OutOfReach => "it may still run on a lost node that cannot be fenced",
             Reason::Unprobed => "it may run on a node that has not reported its resources yet",
             Reason::Orphan if found.copy.is_some() => "no more clone instances are needed",
-            Reason::Orphan => "it is no longer configured",
+            Reason::Orphan => REMOVED,
             Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::Lock) => {
                 "it is locked to a node that was shut down (shutdown_lock)"
             }

@@ -47,6 +47,8 @@ impl Journal {
         }
         let failed = |task| Told::Failed { slot, key: key.clone(), task, reason: update.reason.clone() };
         match update.ended {
+            // It was cancelled: every failure leaves its mark in the record.
+            Some((_, false)) if update.record.failed.is_none() && !update.record.start_failed => None,
             Some((task, false)) => Some(failed(Some(task))),
             Some((Task::Probe, true)) => None,
             Some((task, true)) => Some(self.success(slot, key, task, is_anonymous)),

@@ -146,6 +146,14 @@ impl Book {
                 // Nor is what somebody may have forgotten to have started.
                 let known = known.filter(|(_, it)| it.is_active() || !node.is_doubtful());
                 let known = known.filter(|(key, _)| !written.contains(key));
+                // A removed resource is forgotten once nothing is left to do about it.
+                let known = known.filter(|(key, it)| {
+                    let is_idle = !it.is_active()
+                        && it.in_flight.is_none()
+                        && it.failed.is_none()
+                        && it.monitors.is_empty();
+                    !is_idle || catalogue.resource(&key.resource).is_some()
+                });
                 status.instances.extend(known.map(|(key, record)| {
                     let mut instance = instance(catalogue, &peer.name, key, record);
                     if is_unverified(key, record) {
