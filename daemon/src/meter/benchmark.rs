@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringbeat_admin::measure::{ClientGap, FailureStamps};
+use ringbeat_admin::measure::{ClientGap, FailureStamps, NO_ANSWER};
 use ringbeat_config::Config;
 use ringbeat_control::{Client, Event, EventRecord, ProbeOrder, ScriptEvent};
 use ringbeat_probe::{Gap, ProbeMethod, ProbeTarget, Prober, source_for};
@@ -115,7 +115,7 @@ impl BenchmarkPart {
         Some(RunningProbe::start(&target, is_realtime).and_then(|probe| {
             let is_answered: bool = probe.is_answered();
             self.probe = Some(probe);
-            if is_answered { Ok(()) } else { Err("it gets no answer".to_owned()) }
+            if is_answered { Ok(()) } else { Err(NO_ANSWER.to_owned()) }
         }))
     }
 

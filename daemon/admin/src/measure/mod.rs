@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::history::{EdgeHistory, EdgeRecorder, EdgeSecond, NodeHistory, PLOT_LEVELS};
 
+/// The error of a node that has sent its probes to an address, and got no reply.
+pub const NO_ANSWER: &str = "it gets no answer";
+
 /// How one node has heard its peers in the last seconds, for each link that it is on.
 pub type NodeHearing = Vec<LinkHearing>;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use ringbeat_admin::measure::FailureStamps;
+use ringbeat_admin::measure::{FailureStamps, NO_ANSWER};
 use ringbeat_control::{MeasureRequest, ProbeOrder};
 use serde::Serialize;
 
@@ -30,6 +30,8 @@ pub(crate) struct ClientProbe<'a> {
     order: Option<ProbeOrder>,
     /// Why no node probes.
     pub(crate) obstacle: Option<String>,
+    /// A node that could send its probes, if the address has answered none.
+    pub(crate) unanswered: Option<String>,
 }
 
 impl<'a> ClientProbe<'a> {
@@ -40,7 +42,7 @@ impl<'a> ClientProbe<'a> {
         candidates: &[String],
         interval_us: u64,
     ) -> Result<Self, Failure> {
-        let mut probe = Self { cluster, address, order: None, obstacle: None };
+        let mut probe = Self { cluster, address, order: None, obstacle: None, unanswered: None };
         let mut obstacle: String =
             if address.is_some() { "no node is left that is not involved" } else { "no floating IP moves" }
                 .to_owned();
@@ -50,10 +52,15 @@ impl<'a> ClientProbe<'a> {
         for is_arp in methods {
             for node in candidates.iter().take(CANDIDATES_MAX) {
                 probe.order = Some(ProbeOrder { node: node.clone(), is_arp, interval_us });
-                match probe.arm()? {
-                    Ok(()) => return Ok(probe),
-                    Err(why) if !is_arp => obstacle = format!("{node} cannot ping the address: {why}"),
-                    Err(_) => {}
+                let Err(why) = probe.arm()? else {
+                    probe.unanswered = None;
+                    return Ok(probe);
+                };
+                if why == NO_ANSWER {
+                    probe.unanswered = Some(node.clone());
+                }
+                if !is_arp {
+                    obstacle = format!("{node} cannot ping the address: {why}");
                 }
             }
         }

@@ -271,6 +271,10 @@ impl DrillReport {
             ]);
             notes.extend(step.reason.iter().map(|it| one_line(&format!("{}: {it}", step.name())) + "\n"));
         }
+        if let Some(why) = self.steps.iter().find_map(|step| step.probe_obstacle.as_ref()) {
+            notes.push_str(&one_line(&format!("Not probed as by a client: {why}.")));
+            notes.push('\n');
+        }
         if self.steps.iter().any(|step| step.probe.is_some()) {
             notes.push_str("CLIENT is the longest outage of the floating IP, probed from a third node.\n");
         }

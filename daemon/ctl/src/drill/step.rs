@@ -24,6 +24,8 @@ use crate::operation::{self, OperationChannel};
 /// The main loop publishes an event a moment after the status shows it.
 const EVENT_DELAY: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL_US: u64 = 1000;
+/// A little less than the second for which a resource stays on the other node at least.
+const STAY_MIN_MS: f64 = 900.0;
 /// How long the resources get to come back once the step has no time left.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -65,6 +67,9 @@ pub(super) struct DrillStep {
     pub(super) return_outage_ms: Option<f64>,
     /// Who has probed a floating IP of the step.
     pub(super) probe: Option<ProbeFacts>,
+    /// Why no node has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) probe_obstacle: Option<String>,
     /// The outages that it has seen, in their order. A move that loses no probe has none.
     pub(super) client_outages_ms: Vec<f64>,
 }
@@ -147,13 +152,15 @@ impl DrillStep {
         )?;
         std::thread::sleep(EVENT_DELAY);
         let events = cluster.client()?.events(since, None)?;
-        if let Some(probe) = probe {
-            self.take_probe(&probe);
-        }
         let outages = outage::measure(&events, &self.homes, desired);
         [self.outage_ms, self.return_outage_ms] =
             [0, 1].map(|way| outages[way].map(|ms| ms + unclaimed[way].as_millis() as f64));
         self.reason = (report.state != OperationState::Done).then(|| self.cause(&report, &events));
+        if let Some(silence) = probe.and_then(|probe| self.take_probe(&probe)) {
+            self.reason.get_or_insert(format!(
+                "{silence}; check the firewalls, and the port security of the switch or cloud"
+            ));
+        }
         let again = self.running_dependents(&cluster)?;
         if let Some((name, _)) = running.iter().find(|(name, count)| again.get(*name) < Some(count)) {
             self.reason.get_or_insert(format!("{name} has not started again; see `ringbeat mon`"));
@@ -162,7 +169,7 @@ impl DrillStep {
         Ok(())
     }
 
-    /// The step does not depend on the probe, so an error only leaves the client's figures out.
+    /// None if the step moves no floating IP, or the nodes cannot be asked.
     fn start_probe<'a>(&self, cluster: Cluster<'a>, desired: &Desired) -> Option<ClientProbe<'a>> {
         let mut moved = desired.resources.iter().filter(|resource| self.homes.contains_key(&resource.name));
         let (name, address) =
@@ -174,13 +181,24 @@ impl DrillStep {
         ClientProbe::start(cluster, Some(address), &bystanders, PROBE_INTERVAL_US).ok()
     }
 
-    fn take_probe(&mut self, probe: &ClientProbe<'_>) {
-        let Some(facts) = probe.facts() else { return };
-        let stamps = probe.stamps(&facts.node).ok().and_then(|mut stamps| stamps.remove(&facts.node));
-        if let Some(stamps) = stamps.filter(|stamps| stamps.is_answered) {
-            self.client_outages_ms = stamps.gaps.iter().map(|gap| to_ms(gap.outage_ns)).collect();
-            self.probe = Some(facts);
+    /// Takes the client's figures. Returns where the address has not answered, if the probe has found that.
+    fn take_probe(&mut self, probe: &ClientProbe<'_>) -> Option<String> {
+        if let Some(node) = &probe.unanswered {
+            return Some(format!("the floating IP does not answer {node}, and did not before this step"));
         }
+        self.probe_obstacle.clone_from(&probe.obstacle);
+        let facts: ProbeFacts = probe.facts()?;
+        let stamps = probe.stamps(&facts.node).ok()?.remove(&facts.node)?;
+        let silence: String = format!("{} did not answer {}", facts.address, facts.node);
+        if !stamps.is_answered {
+            return Some(format!("{silence} after its return"));
+        }
+        self.client_outages_ms = stamps.gaps.iter().map(|gap| to_ms(gap.outage_ns)).collect();
+        self.probe = Some(facts);
+        // An address that never answers on the other node has one outage, which covers its stay there too.
+        let moving_ms: f64 = self.outage_ms.into_iter().chain(self.return_outage_ms).reduce(f64::max)?;
+        (self.client_outage_ms()? > moving_ms + STAY_MIN_MS)
+            .then(|| format!("{silence} while it ran on the other node"))
     }
 
     /// The longest outage at the client.
