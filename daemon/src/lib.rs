@@ -12,6 +12,7 @@ pub mod corosync;
 mod discovery;
 pub mod disk;
 pub mod failover;
+mod faults;
 pub mod freezer;
 pub mod frontend;
 pub mod messages;

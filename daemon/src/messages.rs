@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_adapters::report::FailoverSample;
-use ringbeat_adapters::ring_port_watch::PortAnswers;
 use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_cluster::state::{Change, Entry, History, Outcome, ProposeError, StoreCondition};
 use ringbeat_common::limits::NODES_MAX;
@@ -21,6 +20,7 @@ use ringbeat_core::node::controller::{CheckResult, ClaimResult};
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::reload::ReloadRefusal;
+use ringbeat_health::watch::PortAnswers;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use ringbeat_policy::desired::Alert;
 use tokio::sync::oneshot;
@@ -70,6 +70,8 @@ pub enum MainMessage {
     Rekey { keys: Box<Keys>, dry_run: bool, reply: oneshot::Sender<u64> },
     /// An [`Event::Reloaded`] or [`Event::ReloadFailed`].
     Reloaded(Event),
+    /// A fault of this node has begun or ended.
+    Fault(Event),
     /// Replaces a file of the state directory, in the background.
     Write { path: PathBuf, text: String },
     /// Answers [`FailoverMessage::Drain`]: when the running actions time out, in ns; none once nothing is in progress.

@@ -56,3 +56,15 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: '{alertname="RingbeatFailoverNotReady", node="n1"}', value: 1}
+  - name: an acknowledged forecast does not alert, and a problem without a rule of its own does
+    interval: 1m
+    input_series:
+      - {series: 'ringbeat_failover_ready{job="shop", instance="n1", node="n1"}', values: 0x10}
+      - {series: 'ringbeat_fault{job="shop", instance="n1", kind="failover_not_ready", level="acknowledged"}', values: 1x10}
+      - {series: 'ringbeat_problem{job="shop", instance="n1", code="former_engine", severity="critical"}', values: 1x10}
+      - {series: 'ringbeat_problem{job="shop", instance="n2", code="former_engine", severity="critical"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (alertname, code, severity) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="RingbeatProblem", code="former_engine", severity="critical"}', value: 1}

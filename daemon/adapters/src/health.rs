@@ -1,5 +1,5 @@
 //! Health reports: each node sends its build, the details of its failures, the results of its tracks and fence device tests,
-//! the faults of its disks and links, and the resources that it could not start, to all members.
+//! its faults, and the resources that it could not start, to all members.
 //!
 //! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node. `cluster takeover` also takes the other engine's
 //! holders from them, and device tests their turns. A report is JSON, is sent whole when
@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ringbeat_admin::readiness::{HostFaults, NetworkFaults};
 use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_agents::{Agent, Code, Order, Outcome, Report};
 use ringbeat_common::view::View;
@@ -18,6 +17,7 @@ use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::takeover::EngineState;
 use ringbeat_core::node::controller::{CheckResult, Controller};
+use ringbeat_health::{Fault, Observer};
 use ringbeat_policy::desired::Role;
 use ringbeat_policy::plan::Task;
 use serde::{Deserialize, Serialize};
@@ -25,17 +25,14 @@ use serde::{Deserialize, Serialize};
 use super::descriptions::Descriptions;
 use super::device_monitor::DeviceMonitor;
 use super::device_turns::{DeviceTurns, DeviceUse};
-use super::disk_watch::DiskWatch;
 use super::failures::{Failures, cut};
+use super::faults::{FaultReport, MemberFaults};
 use super::orders::agent_of;
-use super::resource_watch::ResourceWatch;
 use super::scripts::{ScriptNotice, ping_notices, track_notices};
 
 const MS: u64 = 1_000_000;
 /// The least time between two reports, and between a view change and the next one: a failover goes first. In ns.
 const PAUSE_NS: u64 = 50 * MS;
-/// A member that has sent no report by then runs a release that has none, in ns.
-const FIRST_REPORT_NS: u64 = 1000 * MS;
 /// So many failures of all nodes are kept, the latest.
 const FAILURES_MAX: usize = 1024;
 /// A node reports the restarts of so many services, the latest.
@@ -51,19 +48,8 @@ struct NodeReport {
     build: Option<NodeBuild>,
     checks: NodeChecks,
     device_use: DeviceUse,
-    /// The daemon's directories whose disks are full.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    full_disks: Vec<String>,
-    #[serde(skip_serializing_if = "HostFaults::is_empty")]
-    faults: HostFaults,
-}
-
-/// The part of a [`NodeReport`] that a witness reads.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct DiskReport {
-    full_disks: Vec<String>,
-    faults: HostFaults,
+    #[serde(flatten, skip_deserializing)]
+    faults: FaultReport,
 }
 
 /// The result of a repeated check of this machine.
@@ -73,15 +59,15 @@ pub enum Obstacles {
     Resources(BTreeMap<String, String>),
     /// The ports on which the resources that run here listen.
     Ports(ServicePorts),
-    /// A report for [`disk_watch`](crate::disk_watch).
+    /// A report for [`DiskWatch`](ringbeat_health::watch::DiskWatch).
     Disks {
         /// The daemon's directories whose disks are full.
         full: Vec<String>,
         /// The error of the last write to the state directory.
         error: Option<String>,
     },
-    /// The faults of links and floating IPs.
-    Network(NetworkFaults),
+    /// The whole list of one of the main loop's observers.
+    Faults(Observer, Vec<Fault>),
 }
 
 /// The results of a node's repeated checks.
@@ -129,6 +115,8 @@ pub struct HealthWork {
     pub cancelled: Vec<u64>,
     /// This node's report, for the ring.
     pub message: Option<Bytes>,
+    /// The faults of this node that have begun or ended.
+    pub events: Vec<Event>,
 }
 
 /// This node's part, and what all have reported.
@@ -136,14 +124,9 @@ pub struct HealthWork {
 pub struct Health {
     build: Option<NodeBuild>,
     own: Failures,
-    resources: ResourceWatch,
     own_checks: NodeChecks,
     checks: BTreeMap<u8, NodeChecks>,
-    own_full_disks: Vec<String>,
-    full_disks: BTreeMap<u8, Vec<String>>,
-    disk: DiskWatch,
-    own_faults: HostFaults,
-    faults: BTreeMap<u8, HostFaults>,
+    pub(crate) faults: MemberFaults,
     monitor: DeviceMonitor,
     own_use: DeviceUse,
     turns: DeviceTurns,
@@ -154,8 +137,6 @@ pub struct Health {
     sent: Option<NodeReport>,
     is_changed: bool,
     not_before_ns: u64,
-    /// Until then, the first report of a member is awaited.
-    await_until_ns: u64,
     /// By resource and slot.
     failures: BTreeMap<(String, u8), FailedAction>,
     devices: BTreeMap<u8, Vec<FenceDeviceReport>>,
@@ -166,12 +147,12 @@ pub struct Health {
 impl Health {
     /// For a node with this build.
     pub fn new(build: NodeBuild, mutation: Mutation) -> Self {
-        Self { build: Some(build), mutation, ..Self::default() }
+        Self { build: Some(build), faults: MemberFaults::new(mutation), mutation, ..Self::default() }
     }
 
     /// When the next report is due, in ns.
     pub fn next_timeout(&self) -> Option<u64> {
-        self.is_changed.then_some(self.not_before_ns)
+        self.is_changed.then_some(self.not_before_ns).into_iter().chain(self.faults.next_timeout()).min()
     }
 
     pub(crate) fn failed_actions(&self) -> Vec<FailedAction> {
@@ -186,39 +167,6 @@ impl Health {
     pub(crate) fn obstacles(&self, controller: &Controller) -> BTreeMap<(String, String), String> {
         let all = self.checks.iter().flat_map(|(slot, checks)| checks.obstacles.iter().map(|it| (*slot, it)));
         all.map(|(slot, (resource, why))| ((resource.clone(), controller.nodes().name(slot)), why.clone()))
-            .collect()
-    }
-
-    /// The node and the directory of each full disk. This node's are known without a ring.
-    pub(crate) fn full_disks(&self, controller: &Controller) -> BTreeSet<(String, String)> {
-        let own = controller.nodes().own;
-        let peers = self.full_disks.iter().filter(|(slot, _)| **slot != own && controller.view().has(**slot));
-        let all = peers.chain([(&own, &self.own_full_disks)]);
-        let name = |slot: u8| {
-            controller.nodes().name(if self.mutation == Mutation::FaultsMisattributed { 0 } else { slot })
-        };
-        all.flat_map(|(slot, full)| full.iter().map(|directory| (name(*slot), directory.clone()))).collect()
-    }
-
-    /// By node. This node's are known without a ring.
-    pub(crate) fn host_faults(&self, controller: &Controller) -> BTreeMap<String, HostFaults> {
-        let own: u8 = controller.nodes().own;
-        let peers = self.faults.iter().filter(|(slot, _)| **slot != own && controller.view().has(**slot));
-        let faulty = peers.chain([(&own, &self.own_faults)]).filter(|(_, faults)| !faults.is_empty());
-        faulty.map(|(slot, faults)| (controller.nodes().name(*slot), faults.clone())).collect()
-    }
-
-    /// The members whose faults are not known yet.
-    pub(crate) fn unreported(&self, controller: &Controller, now_ns: u64) -> BTreeSet<String> {
-        let is_awaited = |slot: u8| {
-            now_ns < self.await_until_ns && controller.view().has(slot) && !self.faults.contains_key(&slot)
-        };
-        controller
-            .nodes()
-            .names
-            .iter()
-            .filter(|(slot, _)| is_awaited(**slot))
-            .map(|(_, name)| name.clone())
             .collect()
     }
 
@@ -271,7 +219,7 @@ impl Health {
     }
 
     /// Takes a new result of a check.
-    pub fn set_obstacles(&mut self, obstacles: Obstacles) {
+    pub fn set_obstacles(&mut self, obstacles: Obstacles, now_ns: u64, wall_ms: u64) {
         match obstacles {
             Obstacles::Resources(_) if self.mutation == Mutation::ObstaclesUnshared => {}
             Obstacles::Resources(found) => {
@@ -280,16 +228,11 @@ impl Health {
             }
             Obstacles::Ports(ports) => self.own_checks.ports = ports,
             Obstacles::Disks { full, error } => {
-                self.disk.take_report(error.map(|error| cut(&error).to_owned()));
-                if full == self.own_full_disks {
-                    return;
-                }
-                self.own_full_disks = full;
+                return self.faults.disks.take_report(full, error.map(|error| cut(&error).to_owned()));
             }
-            Obstacles::Network(_) if self.mutation == Mutation::LinkFaultsUnshared => {}
-            Obstacles::Network(faults)
-                if self.mutation == Mutation::FaultsKept && faults.silent.is_empty() => {}
-            Obstacles::Network(faults) => self.own_faults.network = faults,
+            Obstacles::Faults(observer, faults) => {
+                return self.faults.observe(observer, faults, now_ns, wall_ms);
+            }
         }
         self.is_changed = true;
     }
@@ -317,7 +260,7 @@ impl Health {
 
     /// Takes what a service's supervisor reports.
     pub fn supervised(&mut self, report: &Report, now_ns: u64, wall_ms: u64) {
-        self.resources.take_report(report, now_ns);
+        self.faults.take_agent_report(report, now_ns);
         self.is_changed |= self.own.supervised(report, wall_ms);
         if let Report::Died { resource, why, again_in: Some(_), .. } = report {
             let restarts: &mut Vec<ServiceRestarts> = &mut self.own_checks.restarts;
@@ -339,15 +282,7 @@ impl Health {
     }
 
     /// Reads the results that no input announces.
-    fn poll_checks(&mut self, controller: &Controller, now_ns: u64) {
-        let error: Option<&str> = self.disk.poll(now_ns);
-        if error != self.own_faults.disk_error.as_deref() && self.mutation != Mutation::DiskFaultsUnshared {
-            self.own_faults.disk_error = error.map(str::to_owned);
-            self.is_changed = true;
-        }
-        let faults = self.resources.faults(now_ns);
-        self.is_changed |= faults != self.own_faults.resources;
-        self.own_faults.resources = faults;
+    fn poll_pings(&mut self, controller: &Controller) {
         let attributes = controller.machine().member().attributes();
         let pings =
             controller.desired().into_iter().flat_map(|desired| &desired.reaches).map(|reach| &reach.name);
@@ -379,18 +314,23 @@ impl Health {
         controller: &Controller,
         descriptions: &mut Descriptions,
         now_ns: u64,
+        wall_ms: u64,
     ) -> HealthWork {
         let mut work = HealthWork::default();
-        self.poll_checks(controller, now_ns);
+        let node: &str = controller.nodes().names.get(&controller.nodes().own).map_or("", String::as_str);
+        let events: Option<Vec<Event>> = self.faults.poll(node, now_ns, wall_ms);
+        self.is_changed |= events.is_some();
+        let events: Vec<Event> = events.unwrap_or_default();
+        self.poll_pings(controller);
         if controller.is_apart() {
             self.is_changed = false;
-            return work;
+            return HealthWork { events, ..work };
         }
         if self.assigned != (controller.view(), controller.version()) {
             work = self.assign_devices(controller, descriptions, now_ns);
         }
         self.test_devices(&mut work, controller, descriptions, now_ns);
-        HealthWork { message: self.message(controller.is_witness(), now_ns), ..work }
+        HealthWork { message: self.message(node, controller.is_witness(), now_ns), events, ..work }
     }
 
     /// A view begins, and with it a new queue for device tests. Returns the tests to cancel.
@@ -427,15 +367,14 @@ impl Health {
         self.own_use = used;
     }
 
-    fn message(&mut self, is_witness: bool, now_ns: u64) -> Option<Bytes> {
+    fn message(&mut self, node: &str, is_witness: bool, now_ns: u64) -> Option<Bytes> {
         if now_ns < self.not_before_ns || !std::mem::take(&mut self.is_changed) {
             return None;
         }
         let (failures, devices) = (self.own.latest().to_vec(), self.monitor.reports());
-        let full_disks = self.own_full_disks.clone();
-        let faults: HostFaults = self.own_faults.clone();
+        let faults: FaultReport = self.faults.report(node);
         let report = if is_witness {
-            NodeReport { full_disks, faults, ..NodeReport::default() }
+            NodeReport { faults, ..NodeReport::default() }
         } else {
             NodeReport {
                 failures,
@@ -443,7 +382,6 @@ impl Health {
                 build: self.build.clone(),
                 checks: self.own_checks.clone(),
                 device_use: self.own_use.clone(),
-                full_disks,
                 faults,
             }
         };
@@ -463,17 +401,15 @@ impl Health {
         let view = controller.view();
         if std::mem::replace(&mut self.assigned, (view, controller.version())).0 != view {
             self.expire(|slot| !view.has(slot));
-            self.full_disks.retain(|slot, _| view.has(*slot));
-            self.faults.retain(|slot, _| view.has(*slot));
+            self.faults.forget_absent(controller);
             self.checks.retain(|slot, _| view.has(*slot));
-            self.await_until_ns = now_ns + FIRST_REPORT_NS;
             self.not_before_ns = now_ns + PAUSE_NS;
         }
         self.is_changed = true;
         let Some(desired) = controller.desired().filter(|_| !controller.is_witness()) else {
             return HealthWork::default();
         };
-        self.resources.forget(|name| controller.machine().member().definition(name).is_none());
+        self.faults.resources.forget(|name| controller.machine().member().definition(name).is_none());
         self.own_checks.tracks.retain(|name, _| desired.tracks.iter().any(|it| it.name == *name));
         let nodes = controller.machine().member().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
         let own = controller.nodes().names.get(&controller.nodes().own).map_or("", String::as_str);
@@ -490,19 +426,15 @@ impl Health {
     pub fn hear(&mut self, from: u8, message: &[u8], controller: &Controller) -> Option<HealthEvents> {
         let (text, mut events) = (health_report(message)?, HealthEvents::default());
         if controller.is_witness() {
-            let DiskReport { full_disks, faults } = serde_json::from_slice(text).unwrap_or_default();
-            self.full_disks.insert(from, full_disks);
-            self.faults.insert(from, faults);
+            self.faults.hear(from, text, None);
             return Some(events);
         }
-        let Ok(NodeReport { failures, mut devices, build, checks, device_use, full_disks, faults }) =
-            serde_json::from_slice(text)
-        else {
+        let report: serde_json::Result<NodeReport> = serde_json::from_slice(text);
+        self.faults.hear(from, text, report.as_ref().err());
+        let Ok(NodeReport { failures, mut devices, build, checks, device_use, .. }) = report else {
             return Some(events);
         };
         self.turns.take_report(from, device_use);
-        self.full_disks.insert(from, full_disks);
-        self.faults.insert(from, faults);
         self.builds.extend(build.map(|build| (from, (controller.view(), build))));
         let (node, before) = (controller.nodes().name(from), self.devices.remove(&from).unwrap_or_default());
         self.expire(|slot| slot == from);
@@ -543,7 +475,7 @@ impl Health {
         let is_absent = act.task == Task::Probe && outcome.code == Code::NotRunning;
         if outcome.code == Code::Success && act.task == Task::Stop {
             self.own.forget_evidence(&outcome.resource);
-            self.resources.stopped(&outcome.resource);
+            self.faults.resources.stopped(&outcome.resource);
             if let Some(position) =
                 self.own_checks.restarts.iter().position(|known| known.resource == outcome.resource)
             {
@@ -569,7 +501,7 @@ impl Health {
         if let Told::Cleaned { resource, slot } = told
             && slot.is_none_or(|slot| slot == controller.nodes().own)
         {
-            self.resources.forget(|name| resource.as_ref().is_none_or(|cleaned| cleaned == name));
+            self.faults.resources.forget(|name| resource.as_ref().is_none_or(|cleaned| cleaned == name));
         }
         let Told::Failed { slot, key, task, reason } = told else { return None };
         let resource = key.name();

@@ -201,10 +201,9 @@ impl Reporter<'_> {
                     .flat_map(claim_errors)
                     .chain(self.health.obstacles(self.controller))
                     .collect(),
-                full_disks: self.health.full_disks(self.controller),
-                host_faults: self.health.host_faults(self.controller),
+                host_faults: self.health.faults.by_node(self.controller),
                 restarts: self.health.restarts(self.controller),
-                unreported: self.health.unreported(self.controller, now_ns),
+                unreported: self.health.faults.unreported(self.controller),
                 former_engines: self.health.engines(self.controller),
                 armed: trial::armed(self.controller),
                 device_tests: StandbyFacts::device_tests(&report.fence_devices),

@@ -2,6 +2,7 @@
 
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::lenient;
+use ringbeat_health::{FaultKind, FaultLevel};
 use ringbeat_policy::desired::{Desired, Fault, Notes};
 
 use crate::canonical::read_error;
@@ -62,7 +63,23 @@ pub fn check_change(desired: &Desired, before: &str, nodes: &[String]) -> Result
 fn faults(desired: &Desired, nodes: &[String]) -> Vec<Fault> {
     let mut found: Vec<Fault> = desired.check(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
     found.extend(desired.excess_instances(nodes.len()));
+    found.extend(desired.cluster.acknowledged.iter().filter_map(|entry| acknowledgement_fault(entry)));
     found
+}
+
+fn acknowledgement_fault(entry: &str) -> Option<Fault> {
+    let kind: &str = entry.split(':').next().unwrap_or_default();
+    let (what, hint) = match FaultKind::named(kind).map(|kind| kind.row().level) {
+        None => (
+            format!("{kind:?} is no kind of problem"),
+            "write KIND or KIND:NAME; `ringbeat mon -1 -o json` shows the `kind` of each problem",
+        ),
+        Some(FaultLevel::Critical) => {
+            (format!("{kind} is critical, and cannot be acknowledged"), "remove it from the list")
+        }
+        Some(_) => return None,
+    };
+    Some(Fault { place: "cluster acknowledged".to_owned(), what, hint: hint.to_owned() })
 }
 
 fn refuse_any(faults: &[Fault]) -> Result<(), InvalidConfig> {

@@ -58,6 +58,7 @@ fn snapshot_of(desired: &Desired, status: &Status) -> ClusterSnapshot {
             time_ms: 0,
             node: NodeSample {
                 operations: Vec::new(),
+                view_faults: Vec::new(),
                 status: daemon,
                 quorum,
                 peers,

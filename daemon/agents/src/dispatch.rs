@@ -395,7 +395,8 @@ impl Desk {
         // After the start, so that the service does not wait for systemd's reload.
         if is_running && order.is_managed {
             lane.ordered_unit.set(Some(unit.to_owned()));
-            agent::systemd::add_drop_in(bus, unit, drop_ins).await;
+            let error: Option<String> = agent::systemd::add_drop_in(bus, unit, drop_ins).await.err();
+            self.teller.tell(Report::UnitOrdered { resource: order.resource.clone(), error });
         }
         outcome
     }

@@ -366,6 +366,13 @@ pub enum Report {
         /// Its answer.
         is_running: bool,
     },
+    /// A running unit was to be ordered before the daemon.
+    UnitOrdered {
+        /// Which.
+        resource: String,
+        /// Why that has failed.
+        error: Option<String>,
+    },
     /// A unit has died, and systemd has restarted it.
     UnitRestarted {
         /// Which.

@@ -9,7 +9,7 @@ use ringbeat_admin::snapshot::witness;
 use ringbeat_admin::stored;
 use ringbeat_config::Config;
 use ringbeat_control::admin::AdminAction;
-use ringbeat_control::{Client, ClientError, KernelFeature};
+use ringbeat_control::{Client, ClientError, InspectionReport, KernelFeature};
 use ringbeat_policy::Status;
 use ringbeat_policy::desired::Desired;
 
@@ -84,14 +84,8 @@ fn ask_cluster(
     desired: Option<&Desired>,
 ) -> Result<Vec<Finding>, ClientError> {
     let mut client = Client::connect(socket)?;
-    // Every node watches its links for a moment, so all do that at once.
-    let (own, others) = std::thread::scope(|scope| {
-        let others = scope.spawn(|| {
-            Client::connect(socket)?.admin::<ringbeat_control::InspectionReport>(&AdminAction::CheckNodes {})
-        });
-        (NodeCheck::take(&mut client), others.join().ok().and_then(Result::ok))
-    });
-    let own = own?;
+    let own = NodeCheck::take(&mut client)?;
+    let others: Option<InspectionReport> = Client::connect(socket)?.admin(&AdminAction::CheckNodes {}).ok();
     let status = &own.status;
     let mut findings = vec![Finding::good("daemon", format!("{}, version {}", status.state, status.version))];
     findings.extend(doctor::kernel_findings(&status.kernel));
@@ -107,7 +101,7 @@ fn ask_cluster(
     {
         findings.extend(doctor::device_findings(desired, &snapshot.failover.fence_devices));
     }
-    findings.extend(doctor::node_findings(&own, others));
+    findings.extend(doctor::node_findings(&own, others, &findings));
     findings.extend(readiness);
     Ok(findings)
 }

@@ -53,6 +53,7 @@ mod render;
 mod resource;
 mod resource_move;
 mod resource_operations;
+mod resource_presence;
 mod resource_reload;
 mod setup;
 mod simulate;

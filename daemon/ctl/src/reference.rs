@@ -1,4 +1,4 @@
-//! Tests that generate the references of commands and events, and fail when the pages are out of date.
+//! Tests that generate the references of commands, events and problems, and fail when the pages are out of date.
 //!
 //! Run them with `BLESS=1` to rewrite the pages.
 
@@ -7,6 +7,7 @@ use std::path::Path;
 
 use clap::{Arg, Args, Command, CommandFactory};
 use ringbeat_control::{EventKind, Severity};
+use ringbeat_health::FaultKind;
 
 use crate::arguments::Arguments;
 use crate::desired::change::Manner;
@@ -16,13 +17,13 @@ const MARK: &str =
     "<!-- Generated from the source. To update: BLESS=1 cargo test -p ringbeat reference -->\n";
 
 fn check_page(name: &str, generated: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
     let page = std::fs::read_to_string(&path).expect("the page");
     let (head, old) = page.split_once(MARK).expect("the mark");
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(&path, format!("{head}{MARK}{generated}")).expect("written");
     } else {
-        assert!(old == generated, "docs/reference/{name} is out of date; run this test with BLESS=1");
+        assert!(old == generated, "docs/{name} is out of date; run this test with BLESS=1");
     }
 }
 
@@ -74,7 +75,7 @@ fn index(command: &Command) -> String {
 fn the_command_reference_is_current() {
     let (commands, options) = (index(&Arguments::command()), change_options());
     check_page(
-        "commands.md",
+        "reference/commands.md",
         &format!(
             "\n| command | purpose | subcommands |\n|---|---|---|\n{commands}\n## Change options\n\n{options}"
         ),
@@ -96,5 +97,19 @@ fn the_event_reference_is_current() {
             fields.join(", ")
         );
     }
-    check_page("events.md", &page);
+    check_page("reference/events.md", &page);
+}
+
+#[test]
+fn the_index_of_problems_is_current() {
+    let mut kinds = FaultKind::ALL.to_vec();
+    kinds.sort_by_key(|kind| kind.row().name);
+    let mut page = "\n| kind | level | meaning | what to do |\n|---|---|---|---|\n".to_owned();
+    for row in kinds.into_iter().map(FaultKind::row) {
+        let code = if row.code == row.name { String::new() } else { format!(" (code `{}`)", row.code) };
+        let advice = inline(row.advice);
+        let _ =
+            writeln!(page, "| `{}`{code} | {} | {} | {advice} |", row.name, row.level.name(), row.meaning);
+    }
+    check_page("how-to/troubleshooting.md", &page);
 }

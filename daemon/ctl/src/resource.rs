@@ -27,6 +27,7 @@ use crate::property::{self, PropertyVerb};
 use crate::render;
 use crate::resource_move::{self, MoveOptions};
 use crate::resource_operations::{self, RefreshOptions, RestartOptions};
+use crate::resource_presence::{self, PresenceOptions};
 use crate::resource_reload::{self, ReloadOptions};
 use crate::table::Screen;
 
@@ -40,6 +41,13 @@ pub(crate) enum ResourceVerb {
         /// The resource, group or clone.
         name: String,
     },
+    /// Tell by the exit code whether a resource runs on this node.
+    ///
+    /// Exits with 0 if it does, and with 5 if not. The answer is no as soon as this node has no lease. Members of the group
+    /// ringbeat may ask too.
+    ///
+    /// Example: ringbeat resource is-here db --promoted --quiet
+    IsHere(PresenceOptions),
     /// Add a resource.
     ///
     /// Example: ringbeat resource add ip address address=10.0.0.9/24
@@ -216,6 +224,7 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
     match verb {
         None | Some(ResourceVerb::List) => list(&cluster),
         Some(ResourceVerb::Show { name }) => show(&cluster, name),
+        Some(ResourceVerb::IsHere(options)) => resource_presence::run(&cluster, options),
         Some(ResourceVerb::Add(case)) => add(cluster, case),
         Some(ResourceVerb::Set(case)) => set(cluster, case),
         Some(ResourceVerb::Group(verb)) => group::run(cluster, verb),

@@ -117,6 +117,11 @@ impl ControlHandle {
         ask(&self.door, request).await
     }
 
+    /// The status, unless the main loop does not answer.
+    pub async fn status(&self) -> Option<Status> {
+        if let Reply::Status(status) = self.ask(Request::Status).await { Some(*status) } else { None }
+    }
+
     /// The quorum, unless the main loop does not answer.
     pub async fn quorum(&self) -> Option<QuorumReport> {
         if let Reply::Quorum(quorum) = self.ask(Request::Quorum).await { Some(*quorum) } else { None }

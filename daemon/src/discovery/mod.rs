@@ -27,6 +27,7 @@ use self::worker::Worker;
 use crate::configuration::corosync_conf;
 use crate::disk::identity::ClusterIdentity;
 use crate::disk::persist;
+use crate::faults::FaultObserver;
 use crate::process::exit::{Exit, Refusal};
 use crate::process::stop::Stop;
 use crate::sys::realtime;
@@ -40,6 +41,7 @@ struct Service {
     worker: Mutex<Worker>,
     /// A copy for the main loop, which must not wait for the worker's disk.
     warnings: ArcSwap<Vec<String>>,
+    faults: FaultObserver,
 }
 
 impl Service {
@@ -79,7 +81,11 @@ pub(crate) fn run(
         .set_former_aside()?;
     drop((lock, keys));
     let worker = Mutex::new(Worker::open(conf, request.clone())?);
-    let service = SERVICE.get_or_init(|| Service { worker, warnings: ArcSwap::default() });
+    let service = SERVICE.get_or_init(|| Service {
+        worker,
+        warnings: ArcSwap::default(),
+        faults: FaultObserver::default(),
+    });
     let thread = std::thread::Builder::new().name("ringbeat-discovery".to_owned());
     thread.spawn(|| worker::serve(service)).map_err(failed)?;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringbeat_cluster::discovery::{Announcement, Discovery, DiscoveryKey, NodeList, NodeRecord};
 use ringbeat_config::KeyFiles;
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_import::corosync::{CorosyncConf, DiscoveryRequest, LocalHost};
 use rustix::event::{PollFd, PollFlags, poll};
 use tokio::sync::Notify;
@@ -291,6 +292,7 @@ pub(super) fn serve(service: &Service) {
         }
         let warnings = report::warnings(&worker);
         drop(worker);
+        service.faults.report(warnings.iter().map(|text| Fault::new(FaultKind::DiscoveryBlocked).with(text)));
         let before = service.warnings.swap(warnings.clone().into());
         warnings.iter().filter(|text| !before.contains(text)).for_each(|text| tracing::warn!("{text}"));
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 
-pub(crate) use self::space::{SpaceWatch, is_full, is_out_of_space, test_write};
+pub(crate) use self::space::{SpaceWatch, is_full, is_out_of_space};
 use self::spare::{ReservedFile, allocate};
 use crate::process::exit::{Exit, Refusal};
 

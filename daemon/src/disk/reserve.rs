@@ -25,7 +25,7 @@ use crate::disk::persist::{BOOT_ID, SpaceWatch, StateFile};
 /// Between two tries of a disk that refuses.
 const AGAIN: Duration = Duration::from_millis(500);
 /// Between two checks of the free space.
-const WATCH_INTERVAL: Duration = Duration::from_nanos(ringbeat_adapters::disk_watch::REPORT_INTERVAL_NS);
+const WATCH_INTERVAL: Duration = Duration::from_nanos(ringbeat_health::watch::REPORT_INTERVAL_NS);
 
 /// Why what was reserved cannot be known.
 #[derive(Debug, Error)]

@@ -3,6 +3,7 @@
 //! Deliberately not here: who is asked, and for how long he is waited for (`ringbeat_core::failover::inspection`), and what is looked
 //! at ([`ringbeat_adapters::looks`]).
 
+mod checker;
 mod conflicts;
 mod files;
 mod history;
@@ -10,7 +11,6 @@ mod node_check;
 mod obstacles;
 mod ports;
 mod start_test;
-mod state_disk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,17 +18,25 @@ use std::sync::Arc;
 
 use ringbeat_adapters::node::{FailoverNode, NodeInput};
 use ringbeat_adapters::{legacy, members};
+use ringbeat_cluster::protocol;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, MeasureRequest, code};
 use ringbeat_core::failover::inspection::{Finding, MemberQuery, MemberRequest, Question, StartTest};
 use ringbeat_policy::desired::Desired;
 
+use self::checker::CheckThreads;
 use super::Host;
 use super::observer::EngineObserver;
 use super::reading::parse;
 use crate::messages::{FailoverDoor, FailoverMessage, Reply};
 use crate::meter::Meter;
-use crate::sys::clock::boot_ns;
+use crate::sys::clock::{boot_ns, wall_ns};
 use ringbeat_core::node::controller::Controller;
+
+/// Every node of the largest cluster may apply a configuration, or run `doctor`, at once.
+const VALIDATIONS_MAX: usize = 64;
+const NODE_CHECKS_MAX: usize = 64;
+/// A search needs much memory.
+const SEARCHES_MAX: usize = 4;
 
 /// The questions that are being asked here, and those that are being answered.
 pub(super) struct Inspector {
@@ -41,6 +49,9 @@ pub(super) struct Inspector {
     start_tests: start_test::StartTests,
     observer: EngineObserver,
     meter: Meter,
+    validations: CheckThreads,
+    node_checks: CheckThreads,
+    searches: CheckThreads,
 }
 
 impl Inspector {
@@ -53,6 +64,9 @@ impl Inspector {
             start_tests: start_test::StartTests::default(),
             observer: EngineObserver::default(),
             meter,
+            validations: CheckThreads::new("ringbeat-look", VALIDATIONS_MAX),
+            node_checks: CheckThreads::new("ringbeat-doctor", NODE_CHECKS_MAX),
+            searches: CheckThreads::new("ringbeat-why", SEARCHES_MAX),
         }
     }
 
@@ -108,14 +122,24 @@ impl Inspector {
 
     /// Answers on a thread of its own, because a disk may hang.
     pub(super) fn query(&self, question: Question, query: MemberQuery, controller: &Controller) {
+        let (host, door) = (self.host.clone(), self.door.clone());
+        let reply = move |findings: Option<Vec<Finding>>| {
+            if let Some(findings) = findings {
+                door.tell(FailoverMessage::Checked { question, findings });
+            }
+        };
         match query {
             MemberQuery::NodeCheck => {
-                let is_for_witness: bool =
-                    controller.machine().member().resource_nodes().all(|(slot, _)| slot != question.slot);
-                node_check::start(self.host.clone(), self.door.clone(), question, is_for_witness)
+                let member = controller.machine().member();
+                let needs = node_check::AskerNeeds {
+                    resource_problems: member.resource_nodes().all(|(slot, _)| slot != question.slot),
+                    host_faults: member.protocol() < protocol::TYPED_REQUESTS,
+                };
+                self.node_checks.start(move || reply(node_check::answer(&host, needs).ok()));
             }
             MemberQuery::History(scope) => {
-                history::start(self.host.clone(), self.door.clone(), question, members::history_query(scope))
+                let (query, now_ms) = (members::history_query(scope), (wall_ns() / 1_000_000).cast_signed());
+                self.searches.start(move || reply(history::answer(&host, &query, now_ms)));
             }
         }
     }
@@ -152,11 +176,9 @@ impl Inspector {
                 .collect();
             door.tell(FailoverMessage::Seen { question, findings });
         };
-        if let Err(error) = std::thread::Builder::new().name("ringbeat-look".to_owned()).spawn(look) {
-            tracing::warn!(%error, "cannot start a thread to validate the cluster configuration on this node");
-            return;
+        if self.validations.start(look) {
+            node.handle(NodeInput::Validate { question, wanted: Box::new(wanted) }, boot_ns());
         }
-        node.handle(NodeInput::Validate { question, wanted: Box::new(wanted) }, boot_ns());
     }
 
     /// Watchdog fencing is refused for two nodes. Where it is configured already, other changes only get a warning.

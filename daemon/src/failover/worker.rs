@@ -383,6 +383,7 @@ impl Worker {
                 NodeOutput::Event { event, resource, stamp_ns } => {
                     self.main.send(MainMessage::Noted { event, resource, stamp_ns })
                 }
+                NodeOutput::Fault(event) => self.main.send(MainMessage::Fault(event)),
                 NodeOutput::Notice(notice) => self.main.send(MainMessage::Script(notice)),
                 NodeOutput::Released => self.main.send(MainMessage::Node(ToSupervisor::Released)),
                 NodeOutput::SelfFence(reason) => self.end(&reason),

@@ -15,12 +15,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use ringbeat_agents::{FreezableCgroups, FreezeState, Tree};
 use ringbeat_config::Config;
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_mailbox::Wake;
 
 use self::process::{FreezerArguments, NAME, READY};
+use crate::faults::FaultObserver;
 use crate::plane::pins::{BPFFS, Pins};
 use crate::sys::realtime;
 
@@ -36,7 +37,7 @@ struct Shared {
     arguments: FreezerArguments,
     wake: Wake,
     is_started: AtomicBool,
-    fault: ArcSwapOption<String>,
+    fault: FaultObserver,
 }
 
 impl Freezer {
@@ -47,7 +48,7 @@ impl Freezer {
             leased: tree.leased(),
             is_realtime: config.cluster().realtime(),
         };
-        let (is_started, fault) = (AtomicBool::new(false), ArcSwapOption::empty());
+        let (is_started, fault) = (AtomicBool::new(false), FaultObserver::default());
         Ok(Self(Arc::new(Shared { arguments, wake: Wake::new()?, is_started, fault })))
     }
 
@@ -66,11 +67,6 @@ impl Freezer {
     /// The daemon has shut the gate before the end of its lease.
     pub fn wake(&self) {
         self.0.wake.signal();
-    }
-
-    /// A warning while there is no freezer.
-    pub fn fault(&self) -> Option<String> {
-        self.0.fault.load().as_deref().cloned()
     }
 }
 
@@ -106,7 +102,7 @@ impl Shared {
         {
             if line == READY {
                 is_ready = true;
-                self.fault.store(None);
+                self.fault.report(None);
             } else if is_ready {
                 tracing::info!("{line}");
             } else {
@@ -118,12 +114,7 @@ impl Shared {
     }
 
     fn report(&self, error: &io::Error) {
-        let warning: String = format!(
-            "cannot start the freezer, so services and units would keep running without a lease: {error}; restart ringbeatd"
-        );
-        if self.fault.swap(Some(Arc::new(warning.clone()))).is_none() {
-            tracing::warn!("{warning}");
-        }
+        self.fault.report(Some(Fault::new(FaultKind::FreezerMissing).with(error)));
     }
 
     /// No process would thaw what the last freezer has left frozen.

@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 use ringbeat_admin::event_log::{self, FILE_BYTES_MAX, LogWriter};
 use ringbeat_control::{EventLogReport, EventRecord};
+use ringbeat_health::{Fault, FaultKind};
+
+use crate::faults::FaultObserver;
 
 /// Events are synced this long after they were written, so that the sync does not compete with the failover they describe.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
@@ -25,6 +28,7 @@ pub(crate) struct LogProgress {
     last_seq: AtomicU64,
     lost: AtomicU64,
     error: Mutex<Option<String>>,
+    fault: FaultObserver,
 }
 
 impl LogProgress {
@@ -42,6 +46,9 @@ impl LogProgress {
             (Some(_), None) => tracing::info!(%directory, "writing to the event log has resumed"),
             _ => {}
         }
+        self.fault.report(
+            error.iter().map(|error| Fault::new(FaultKind::EventLogFailing).about(&directory).with(error)),
+        );
         *known = error;
     }
 }

@@ -1,4 +1,4 @@
-//! The read-only HTTP endpoint: `/metrics`, `/healthz` and `/readyz`.
+//! The read-only HTTP endpoint: `/metrics`, `/healthz`, `/readyz`, and whether a resource is here.
 //!
 //! It has no authentication, so it serves only names, states and counters. It has a thread of its own, so that its clients cannot
 //! delay the control socket.
@@ -6,10 +6,12 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -17,8 +19,9 @@ use axum::routing::get;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use ringbeat_admin::presence::{Presence, WantedRole, presence};
 use ringbeat_admin::snapshot::metrics;
-use ringbeat_control::{DaemonState, ErrorReply, RingState};
+use ringbeat_control::{DaemonState, ErrorReply, RingState, Status};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -34,11 +37,17 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection serves one request and is closed after this time, however slowly its client reads.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// A main loop that takes longer renews no lease.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Asks the main loop for its status.
+pub type StatusSource = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Option<Status>> + Send>> + Send + Sync>;
+
 /// Listens on `address` and starts the thread.
 ///
 /// # Errors
 /// The port is in use, or there are no resources for the thread.
-pub fn start(address: SocketAddr, snapshots: SnapshotReader) -> io::Result<()> {
+pub fn start(address: SocketAddr, snapshots: SnapshotReader, status: StatusSource) -> io::Result<()> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     socket.set_reuse_address(true)?;
     // At boot the address may not be on its interface yet.
@@ -50,11 +59,20 @@ pub fn start(address: SocketAddr, snapshots: SnapshotReader) -> io::Result<()> {
         let _context = runtime.enter();
         TcpListener::from_std(socket.into())?
     };
+    let here = |role: WantedRole| {
+        let status: StatusSource = Arc::clone(&status);
+        get(move |State(snapshots), Path(name)| is_here(snapshots, Arc::clone(&status), name, role))
+    };
     let routes = Router::new()
+        .route("/resources/{name}", here(WantedRole::Any))
+        .route("/resources/{name}/promoted", here(WantedRole::Promoted))
+        .route("/resources/{name}/unpromoted", here(WantedRole::Unpromoted))
         .route("/metrics", get(scrape))
         .route("/healthz", get(health))
         .route("/readyz", get(readiness))
-        .fallback(async || (StatusCode::NOT_FOUND, "not found; try /metrics, /healthz or /readyz\n"))
+        .fallback(async || {
+            (StatusCode::NOT_FOUND, "not found; try /metrics, /healthz, /readyz or /resources/NAME\n")
+        })
         .with_state(snapshots);
     let thread = std::thread::Builder::new().name("ringbeat-http".to_owned());
     thread.spawn(move || runtime.block_on(serve(listener, routes))).map(drop)
@@ -102,6 +120,27 @@ async fn scrape(State(snapshots): State<SnapshotReader>) -> Response {
 /// 200 while the main loop and the failover thread answer.
 async fn health(State(snapshots): State<SnapshotReader>) -> Response {
     snapshots.current().await.map_or_else(failed, |_| "ok\n".into_response())
+}
+
+/// 200 while a resource serves on this node, in that role.
+async fn is_here(
+    snapshots: SnapshotReader,
+    status: StatusSource,
+    name: String,
+    role: WantedRole,
+) -> Response {
+    let published = match snapshots.current().await {
+        Ok(published) => published,
+        Err(error) => return failed(error),
+    };
+    let Ok(Some(now)) = tokio::time::timeout(STATUS_TIMEOUT, status()).await else {
+        return unavailable("the daemon's main loop does not answer");
+    };
+    match presence(&published.snapshot, &now, &name, role) {
+        Presence::Here(text) => format!("{text}\n").into_response(),
+        Presence::NotHere(text) => unavailable(&text),
+        Presence::UnknownName => (StatusCode::NOT_FOUND, "there is no such resource\n").into_response(),
+    }
 }
 
 /// 200 while this node is a working member of a quorate view.

@@ -9,6 +9,8 @@ use ringbeat_admin::measure::{
 use ringbeat_common::histogram::Histogram;
 use ringbeat_config::{Config, Link, Node};
 use ringbeat_control::HistorySpan;
+use ringbeat_health::watch::LossWatch;
+use ringbeat_health::{Fault, FaultKind};
 
 use crate::plane::cell_reader::{CellReader, CellSample};
 
@@ -25,7 +27,12 @@ struct Edge {
     unanswered: u64,
     lost: u64,
     was_heard: bool,
+    /// The probes that were sent and lost since the peer fell silent. They count once that silence turns out to be no outage.
+    pending: (u32, u32),
+    /// A loss shows one sample late, so the second after an outage has some of it.
+    had_outage: bool,
     recorder: EdgeRecorder,
+    loss: LossWatch,
 }
 
 pub(super) struct EdgeTable {
@@ -78,6 +85,15 @@ impl EdgeTable {
                 self.edges.insert(key, edge);
             }
         }
+    }
+
+    /// The paths that lose heartbeats. One that is down has another fault.
+    pub(super) fn faults(&self, config: &Config) -> impl Iterator<Item = Fault> {
+        self.edges.iter().filter(|(_, edge)| edge.was_heard).filter_map(|((link, slot), edge)| {
+            let percent: u64 = edge.loss.percent()?;
+            let peer: &Node = config.nodes().iter().find(|node| node.slot() == *slot)?;
+            Some(Fault::new(FaultKind::LinkLossy).on_link(*link).about(peer.name()).with(percent))
+        })
     }
 
     pub(super) fn hearing(&self, config: &Config) -> NodeHearing {
@@ -151,7 +167,10 @@ impl Edge {
             unanswered,
             lost: unanswered,
             was_heard: true,
+            pending: (0, 0),
+            had_outage: false,
             recorder: EdgeRecorder::default(),
+            loss: LossWatch::default(),
         };
         let first: EdgeSecond = edge.advance(CellSample { silence_max_ns: 0, ..sample }, timeout_ns);
         edge.recorder.record(first, now_s);
@@ -170,6 +189,10 @@ impl Edge {
         // A probe that leaves in the middle of a reading looks lost in that one.
         let settled: u64 = std::mem::replace(&mut self.unanswered, unanswered(&sample)).min(self.unanswered);
         let lost: u64 = settled.saturating_sub(std::mem::replace(&mut self.lost, settled));
+        let sent: u64 = sample.counters.probes_sent.saturating_sub(before.counters.probes_sent);
+        let silence_ns: u64 = sample.silence_max_ns.max(lasting_ns);
+        let has_answers: bool = sample.counters.answers > before.counters.answers;
+        let (sent, lost) = self.count_loss((sent as u32, lost as u32), silence_ns >= timeout_ns, has_answers);
         let mut trips: Histogram = sample.round_trip;
         for (count, earlier) in trips.counts.iter_mut().zip(before.round_trip.counts) {
             *count = count.saturating_sub(earlier);
@@ -180,12 +203,25 @@ impl Edge {
                 (false, true) => Hearing::OneWay,
                 (false, false) => Hearing::Down,
             },
-            silence_us: to_us(sample.silence_max_ns.max(lasting_ns)),
+            silence_us: to_us(silence_ns),
             timeout_us: to_us(timeout_ns),
-            sent: sample.counters.probes_sent.saturating_sub(before.counters.probes_sent) as u32,
-            lost: lost as u32,
+            sent,
+            lost,
             round_trips_us: [0, 500, 1000].map(|permille| to_us(trips.quantile_ns(permille))),
         }
+    }
+
+    /// The probes of a second that count as sent and lost. A peer's downtime is no loss of the link.
+    fn count_loss(&mut self, (sent, lost): (u32, u32), has_outage: bool, has_answers: bool) -> (u32, u32) {
+        let counted: (u32, u32) = if std::mem::replace(&mut self.had_outage, has_outage) || has_outage {
+            self.pending = (0, 0);
+            (0, 0)
+        } else {
+            self.pending = (self.pending.0 + sent, self.pending.1 + lost);
+            if has_answers { std::mem::take(&mut self.pending) } else { (0, 0) }
+        };
+        self.loss.record(counted.0, counted.1);
+        counted
     }
 }
 

@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use self::benchmark::BenchmarkPart;
 use self::edges::EdgeTable;
+use crate::faults::FaultObserver;
 use crate::messages::FailoverDoor;
 use crate::plane::cell_reader::CellReader;
 use crate::sys::clock::boot_ns;
@@ -120,9 +121,12 @@ impl MeterThread {
         let next_second = || (boot_ns() / SECOND_NS + 1) * SECOND_NS;
         // A whole second from now, the cells of a former daemon have been cleared or taken over.
         let mut sample_ns: u64 = next_second() + SECOND_NS;
+        let observer = FaultObserver::default();
         loop {
             if boot_ns() >= sample_ns {
-                self.edges.sample(&self.running.load(), (boot_ns() / SECOND_NS) as u32);
+                let config: Arc<Config> = self.running.load_full();
+                self.edges.sample(&config, (boot_ns() / SECOND_NS) as u32);
+                observer.report(self.edges.faults(&config));
                 sample_ns = next_second();
             }
             match queue.recv_timeout(Duration::from_nanos(sample_ns.saturating_sub(boot_ns()))) {

@@ -8,7 +8,6 @@ mod overlap;
 mod supervisor;
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_config::Config;
 use ringbeat_core::node::state_files::RuntimeFile;
@@ -49,29 +48,5 @@ impl Pacemaker {
     /// The check for changes of the cluster configuration.
     pub fn overlaps(&self) -> Option<OverlapCheck> {
         self.overlaps.clone()
-    }
-
-    /// For `ringbeat status`.
-    pub fn warnings(&self) -> Vec<String> {
-        let of_supervisor = self.supervisor.iter().flat_map(Supervisor::warnings);
-        of_supervisor.chain(self.overlaps.iter().flat_map(OverlapCheck::warnings)).collect()
-    }
-}
-
-/// The current warnings of one thread. Each is logged when it appears.
-#[derive(Clone, Default)]
-struct WarningList(Arc<Mutex<Vec<String>>>);
-
-impl WarningList {
-    fn get(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn set(&self, warnings: Vec<String>) {
-        let new = warnings.clone();
-        let old = std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), new);
-        for warning in warnings.iter().filter(|warning| !old.contains(warning)) {
-            tracing::warn!("{warning}");
-        }
     }
 }

@@ -16,10 +16,12 @@ use ringbeat_agents::describe_ocf_agent;
 use ringbeat_agents::metadata::Parameter;
 use ringbeat_config::Config;
 use ringbeat_control::text::printable;
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_policy::desired::{Desired, Notes};
 
+use super::cib;
 use super::claims::{self, Inventory, ManagedResource, Overlap, Subject};
-use super::{WarningList, cib};
+use crate::faults::FaultObserver;
 use crate::messages::StateDoor;
 
 const CIB_PATH: &str = "/var/lib/pacemaker/cib/cib.xml";
@@ -42,7 +44,7 @@ struct SharedState {
     addresses: ArcSwap<Vec<ManagedResource>>,
     /// The parameters of OCF agents, by their paths.
     described: Mutex<BTreeMap<PathBuf, Vec<Parameter>>>,
-    warnings: WarningList,
+    faults: FaultObserver,
 }
 
 impl OverlapCheck {
@@ -50,7 +52,7 @@ impl OverlapCheck {
         let shared = Arc::new(SharedState {
             addresses: ArcSwap::from_pointee(addresses(config)),
             described: Mutex::default(),
-            warnings: WarningList::default(),
+            faults: FaultObserver::default(),
         });
         let theirs = Arc::clone(&shared);
         std::thread::Builder::new().name("ringbeat-cib".to_owned()).spawn(move || theirs.watch(&state))?;
@@ -60,10 +62,6 @@ impl OverlapCheck {
     /// Follows a reload.
     pub fn reconfigure(&self, config: &Config) {
         self.0.addresses.store(Arc::new(addresses(config)));
-    }
-
-    pub(super) fn warnings(&self) -> Vec<String> {
-        self.0.warnings.get()
     }
 
     /// The conflicts that a change of the cluster configuration would add, on one line. Blocks.
@@ -100,7 +98,9 @@ impl SharedState {
             }
             if compared != Some(file) {
                 compared = Some(file);
-                self.warnings.set(self.compare(&ours));
+                self.faults.report(
+                    self.compare(&ours).iter().map(|text| Fault::new(FaultKind::PacemakerOverlap).with(text)),
+                );
             }
             std::thread::sleep(INTERVAL);
         }

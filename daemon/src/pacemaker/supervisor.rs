@@ -12,11 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ringbeat_agents::{Exit, ForeignDaemon};
+use ringbeat_health::{Fault, FaultKind};
 use tokio::net::UnixStream;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::WarningList;
+use crate::faults::FaultObserver;
 
 const PACEMAKERD: &str = "/usr/sbin/pacemakerd";
 /// Gives `pacemakerd` the environment that its systemd unit would.
@@ -62,7 +63,7 @@ struct SharedState {
     service_up: Notify,
     stop: Notify,
     is_stopped: AtomicBool,
-    warnings: WarningList,
+    faults: FaultObserver,
 }
 
 impl Supervisor {
@@ -80,7 +81,7 @@ impl Supervisor {
                 if !starts_pacemaker {
                     theirs.stop.notified().await;
                 }
-                if stop(running, &theirs.warnings).await {
+                if stop(running, &theirs.faults).await {
                     let _ = fs::write(resume, process);
                 }
                 theirs.is_stopped.store(true, Ordering::Release);
@@ -107,17 +108,13 @@ impl Supervisor {
             _ => is_asked,
         }
     }
-
-    pub(super) fn warnings(&self) -> Vec<String> {
-        self.shared.warnings.get()
-    }
 }
 
 /// Returns at the request to stop, with the `pacemakerd` that is known to run.
 async fn keep_running(shared: &SharedState) -> Option<ForeignDaemon> {
     shared.until_stop(shared.service_up.notified()).await?;
     if let Some(unit) = std::env::var(UNIT_VARIABLE).ok().filter(|unit| !unit.is_empty()) {
-        start_unit(&unit, &shared.warnings).await;
+        start_unit(&unit, &shared.faults).await;
         return shared.until_stop(std::future::pending()).await;
     }
     let (mut delay, mut is_wanted) = (DELAY_FIRST, true);
@@ -136,7 +133,7 @@ async fn keep_running(shared: &SharedState) -> Option<ForeignDaemon> {
         };
         let cause = match started {
             Ok(running) => {
-                shared.warnings.set(Vec::new());
+                shared.faults.report(None);
                 let since = Instant::now();
                 let Some(exit) = shared.until_stop(running.exited()).await else { return Some(running) };
                 if since.elapsed() >= DELAY_LAST {
@@ -148,12 +145,12 @@ async fn keep_running(shared: &SharedState) -> Option<ForeignDaemon> {
             Err(error) => format!("cannot start Pacemaker: {error}"),
         };
         if is_wanted {
-            shared.warnings.set(vec![format!("{cause}; the next start is after {} s", delay.as_secs())]);
+            shared.faults.report(down(format!("{cause}; the next start is after {} s", delay.as_secs())));
             shared.until_stop(sleep(delay)).await?;
             delay = DELAY_LAST.min(delay * 2);
         } else {
             let hint = "start pacemakerd, or restart ringbeatd";
-            shared.warnings.set(vec![format!("{cause} and is not restarted; {hint}")]);
+            shared.faults.report(down(format!("{cause} and is not restarted; {hint}")));
         }
     }
 }
@@ -187,8 +184,12 @@ async fn start() -> io::Result<ForeignDaemon> {
     Ok(running)
 }
 
+fn down(why: String) -> Option<Fault> {
+    Some(Fault::new(FaultKind::PacemakerDown).with(why))
+}
+
 /// systemd then restarts Pacemaker after a crash, and stops it before this daemon.
-async fn start_unit(unit: &str, warnings: &WarningList) {
+async fn start_unit(unit: &str, faults: &FaultObserver) {
     // The job mode keeps this start from cancelling a stop that is already queued.
     let command = ["/usr/bin/env", "systemctl", "--job-mode=fail", "start", "--", unit];
     let outcome = match ForeignDaemon::start(&command).await {
@@ -205,7 +206,7 @@ async fn start_unit(unit: &str, warnings: &WarningList) {
         },
         Err(error) => error.to_string(),
     };
-    warnings.set(vec![format!("could not start {unit}: {outcome}; see `systemctl status {unit}`")]);
+    faults.report(down(format!("could not start {unit}: {outcome}; see `systemctl status {unit}`")));
 }
 
 /// The id and start time of this process. `exec` keeps both.
@@ -216,7 +217,7 @@ fn process_identity() -> String {
 }
 
 /// Waits until Pacemaker has stopped, which its `shutdown-escalation` bounds. Returns whether it was running.
-async fn stop(mut known: Option<ForeignDaemon>, warnings: &WarningList) -> bool {
+async fn stop(mut known: Option<ForeignDaemon>, faults: &FaultObserver) -> bool {
     let mut was_running = false;
     for _ in 0..STOP_ATTEMPTS {
         let running = match known.take() {
@@ -236,7 +237,7 @@ async fn stop(mut known: Option<ForeignDaemon>, warnings: &WarningList) -> bool 
         };
         let text = "shutting down: waiting for Pacemaker to stop; a second SIGTERM leaves at once, and Pacemaker then \
                     fences this node";
-        warnings.set(vec![text.to_owned()]);
+        faults.report(down(text.to_owned()));
         let terminate = async {
             let _ = timeout(STARTUP_TIMEOUT, async {
                 while !can_be_stopped(&running) {
@@ -254,7 +255,7 @@ async fn stop(mut known: Option<ForeignDaemon>, warnings: &WarningList) -> bool 
         tracing::info!(%exit, "Pacemaker has stopped");
         was_running = true;
     }
-    warnings.set(Vec::new());
+    faults.report(None);
     was_running
 }
 

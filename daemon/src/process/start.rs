@@ -17,6 +17,7 @@ use ringbeat_config::{Config, KeyFiles, Service};
 use ringbeat_core::node::floating::inherited;
 use ringbeat_core::node::state_files::RuntimeFile;
 use ringbeat_core::node::supervisor::EarlierLeases;
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_mailbox::Wake;
 
 use self::plane::{ChosenPlane, PlaneSetup};
@@ -29,7 +30,6 @@ use crate::configuration::reload::Reloader;
 use crate::configuration::source::{self, cgroup_name, load};
 use crate::control::server;
 use crate::corosync::{self, CorosyncService};
-use crate::discovery;
 use crate::disk::electorate::Kept;
 use crate::disk::identity::{self, ClusterIdentity};
 use crate::disk::incarnation;
@@ -61,6 +61,7 @@ use crate::sys::host::hostname;
 use crate::sys::realtime::{self, FAILOVER_PRIORITY, LOOP_PRIORITY, RING_PRIORITY, STORE_PRIORITY};
 use crate::sys::socket::{interface_index, interface_name};
 use crate::sys::sysrq::Sysrq;
+use crate::{discovery, faults};
 
 /// Starts everything.
 pub fn start(path: &Path) -> Result<Runtime, Refusal> {
@@ -94,11 +95,13 @@ fn start_daemon(
     let config = discovery::restrict(config);
     let sysrq = sysrq(&config)?;
     let locks = lock(&config)?;
-    let mut warnings: Vec<String> =
-        ClusterIdentity::of(&config, &files).set_former_aside()?.into_iter().collect();
+    let former: Option<String> = ClusterIdentity::of(&config, &files).set_former_aside()?;
     // The conversion of a corosync.conf builds on the previous one, which has just been moved.
-    let is_converted = !warnings.is_empty() && config.corosync().is_some() && !discovery::is_provisional();
+    let is_converted = former.is_some() && config.corosync().is_some() && !discovery::is_provisional();
     let (config, files, text) = if is_converted { load(path)? } else { (config, files, text) };
+    if let Some(text) = former {
+        faults::raise(Fault::new(FaultKind::StateReplaced).with(text));
+    }
     // Only logged: the node is healthy, and the warnings of its status would make `doctor` fail after an upgrade.
     if let Some(warning) = config.cluster().obsolete_key_warning() {
         tracing::warn!("{}: {warning}", path.display());
@@ -140,7 +143,6 @@ fn start_daemon(
         granted: &granted,
         actions: actions.as_ref(),
         interfaces: &network.interfaces,
-        warnings: &mut warnings,
     };
     let ChosenPlane { mut plane, pins, has_promises, mut support } = setup.choose()?;
     // A witness had it for what a daemon may have left that was none.
@@ -237,7 +239,6 @@ fn start_daemon(
     })?;
     let alarm = door.clone();
     reserve.watch(SpaceWatch::new(&config, move |report| alarm.tell(FailoverMessage::Obstacles(report))));
-    warnings.extend(ring::warning(&config));
     let (journal, events) = crate::frontend::events::open(&config).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the event log's thread: {error}"))
     })?;
@@ -283,15 +284,16 @@ fn start_daemon(
         .map_err(|error| {
             Refusal::because(Exit::Failed, format!("cannot start the Corosync service: {error}"))
         })?;
+    let control = asks.handle.clone();
+    let own_status: crate::frontend::http::StatusSource = Arc::new(move || {
+        let control = control.clone();
+        Box::pin(async move { control.status().await })
+    });
     // Not fatal: a monitoring port must not keep a node out of its cluster.
     if let Some(address) = config.http_listen()
-        && let Err(error) = crate::frontend::http::start(address, asks.snapshots.clone())
+        && let Err(error) = crate::frontend::http::start(address, asks.snapshots.clone(), own_status)
     {
-        let text = format!(
-            "HTTP is off: cannot listen on {address}: {error}; fix http.listen and restart ringbeatd"
-        );
-        tracing::warn!("{text}");
-        warnings.push(text);
+        faults::raise(Fault::new(FaultKind::HttpOff).about(address).with(error));
     }
     watcher.start().map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the network thread: {error}"))
@@ -308,14 +310,13 @@ fn start_daemon(
         let mut said = granted.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         (said.memory, said.granted) = (format!("not locked: {error}"), false);
     }
-    let mut loop_is_normal = false;
+    let mut loop_error: Option<String> = None;
     // Last, so that no thread started above inherits it.
     if config.cluster().realtime()
         && let Err(error) = realtime::enter(LOOP_PRIORITY)
     {
         tracing::info!(%error, "the main loop runs with normal scheduling");
-        warnings.push(format!("the main loop runs with normal scheduling: {error}"));
-        loop_is_normal = true;
+        loop_error = Some(error.to_string());
     }
     plane::await_crash_notice(&plane, [&config].into_iter().chain(in_force));
     let holder = AddressPort::new(
@@ -338,8 +339,7 @@ fn start_daemon(
         is_holder,
         pins,
         cgroups,
-        warnings,
-        loop_is_normal,
+        loop_error,
         realtime: granted,
         locks,
     };

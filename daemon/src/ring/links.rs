@@ -9,13 +9,13 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ringbeat_adapters::ring_port_watch::PortAnswers;
 use ringbeat_cluster::limits::{PATH_BASE, PATH_FLOOR};
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_cluster::path;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use ringbeat_config::{Config, LinkMode};
 use ringbeat_control::RingLink;
+use ringbeat_health::watch::PortAnswers;
 
 use super::link::{Counts, Inbox, Link, LinkSpec};
 use super::seal::Sealer;

@@ -222,12 +222,6 @@ impl Drop for RingPlane {
     }
 }
 
-/// What somebody should know of the configuration.
-pub fn warning(config: &Config) -> Option<String> {
-    let open = config.ring().cipher() == Cipher::None;
-    open.then(|| "ring traffic is neither encrypted nor authenticated ([ring] cipher = \"none\")".to_owned())
-}
-
 /// What frames are sealed with, and what else opens them.
 fn secrets(keys: &Keys, cipher: Cipher) -> Vec<Secret> {
     keys.all()

@@ -3,6 +3,7 @@
 use ringbeat_cluster::drift::DriftCheck;
 use ringbeat_common::lease::{DRIFT_MAX_PERCENT, set_drift};
 use ringbeat_config::Config;
+use ringbeat_health::{Fault, FaultKind};
 
 use super::KernelPort;
 
@@ -16,20 +17,16 @@ impl DriftBound {
         Self(percent.map(DriftCheck::new))
     }
 
-    /// Returns a warning when it withdraws the bound. That is final, because a host that has slewed its clock once will again.
-    pub(super) fn check(&mut self, config: &Config, kernel: &KernelPort, now_ns: u64) -> Option<String> {
+    /// Withdraws the bound if a clock contradicts it. That is final, because a host that has slewed its clock once will again.
+    pub(super) fn check(&mut self, config: &Config, kernel: &KernelPort, now_ns: u64) {
         let cells =
             config.nodes().iter().flat_map(|node| kernel.links.iter().map(|link| (node.slot(), link.id)));
         let offsets = cells.map(|(slot, link)| ((slot, link), kernel.plane.counters(link, slot).transit_ns));
-        let slot = self.0.as_mut()?.check(offsets, now_ns)?;
+        let Some(slot) = self.0.as_mut().and_then(|check| check.check(offsets, now_ns)) else { return };
         set_drift(kernel, DRIFT_MAX_PERCENT);
         self.0 = None;
-        let name = config.nodes().iter().find(|node| node.slot() == slot)?.name();
-        let warning = format!(
-            "cluster.clock_drift_percent is ignored: the clock rates of this node and {name} differ by more; \
-             limit the time daemon's slew rate or remove the key, then restart ringbeatd"
-        );
-        tracing::warn!("{warning}");
-        Some(warning)
+        if let Some(peer) = config.nodes().iter().find(|node| node.slot() == slot) {
+            crate::faults::raise(Fault::new(FaultKind::ClockDrift).about(peer.name()));
+        }
     }
 }

@@ -8,6 +8,7 @@ use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::{Event, EventRecord, ScriptEvent, ViewReport};
 use ringbeat_core::failover;
+use ringbeat_health::{Fault, FaultKind};
 
 use crate::frontend::journal::Journal;
 use crate::plane::PlaneLink;
@@ -51,9 +52,9 @@ impl EventWriter {
         self.tell_own(event);
     }
 
-    pub(super) fn restart_warning(&self) -> Option<String> {
+    pub(super) fn restart_fault(&self) -> Option<Fault> {
         let keys = Some(self.needs_restart.join(", ")).filter(|keys| !keys.is_empty())?;
-        Some(format!("restart ringbeatd to apply these changes of the node configuration: {keys}"))
+        Some(Fault::new(FaultKind::RestartNeeded).with(keys))
     }
 
     /// The name of a slot.

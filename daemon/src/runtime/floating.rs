@@ -14,6 +14,7 @@ use ringbeat_core::node::floating::{
     AddressEvent, Attach, ClientInterface, ClientLink, ConfiguredAddress, Host, THREAD_EXITED, VirtualMac,
 };
 use ringbeat_core::node::messages::AddressError;
+use ringbeat_health::{Fault, FaultKind};
 
 use super::KernelPort;
 use super::links::Links;
@@ -206,7 +207,7 @@ impl Host for ThisHost<'_> {
         }
         let open = || {
             NeighbourProber::open().inspect_err(|error| {
-                tracing::warn!(%error, "cannot probe the client networks; only a lost carrier moves a floating IP");
+                crate::faults::raise(Fault::new(FaultKind::ClientProbesOff).with(error));
             })
         };
         self.port.prober.get_or_insert_with(open).as_ref().ok()?;

@@ -11,6 +11,7 @@ use ringbeat_common::frame::{Frame, Kind, MAGIC, VERSION};
 use ringbeat_config::Config;
 use ringbeat_control::{DatapathHook, DatapathReport, Event};
 use ringbeat_core::node::supervisor::{Input, Supervisor};
+use ringbeat_health::{Fault, FaultKind};
 
 use super::events::{EventWriter, record};
 use super::kernel::KernelPort;
@@ -401,27 +402,26 @@ impl Links {
         }
     }
 
-    /// What an administrator should know about the links.
-    pub(super) fn warnings(&self, kernel: &KernelPort) -> Vec<String> {
-        let mut warnings = Vec::new();
+    /// The faults of the links' bindings.
+    pub(super) fn faults(&self, kernel: &KernelPort) -> Vec<Fault> {
+        let mut faults: Vec<Fault> = Vec::new();
         for (link, LinkView { binding, .. }) in kernel.links.iter().zip(&self.all) {
+            let fault = |kind: FaultKind| Fault::new(kind).on_link(link.id);
             let is_fallback = kernel.plane.is_kernel() && binding.datapath.mode == Mode::Socket;
             let fallback = binding.datapath.fallback.iter().filter(|_| is_fallback);
-            warnings.extend(
-                fallback.map(|why| format!("link {} uses a plain socket instead of XDP: {why}", link.id)),
-            );
+            faults.extend(fallback.map(|why| fault(FaultKind::LinkOnSocket).with(why)));
             if binding.datapath.drops_jumbo_frames {
-                warnings.push(format!(
-                    "link {} drops jumbo frames, because virtio has XDP attached: set the MTU to 1500, stop ringbeatd, raise the MTU, \
-                     and start it with datapath = \"auto\"",
-                    link.id
-                ));
+                faults.push(fault(FaultKind::JumboFramesDropped));
             }
-            warnings.extend(
-                binding.fault.iter().chain(&binding.unresolved).map(|why| format!("link {}: {why}", link.id)),
+            faults.extend(
+                binding
+                    .fault
+                    .iter()
+                    .chain(&binding.unresolved)
+                    .map(|why| fault(FaultKind::LinkUnbound).with(why)),
             );
         }
-        warnings
+        faults
     }
 }
 

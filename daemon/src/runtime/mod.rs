@@ -33,8 +33,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use ringbeat_adapters::link_watch::LinkWatch;
-use ringbeat_adapters::stall_watch::StallWatch;
 use ringbeat_agents::Tree;
 use ringbeat_cluster::limits::IDLE_ROUND_NS;
 use ringbeat_common::event::LEASE_CELL;
@@ -48,6 +46,7 @@ use ringbeat_core::node::floating::{self as addresses, FloatingIps};
 use ringbeat_core::node::supervisor::{
     GateChange, Handover, Input, Output, ROUND_NS, Startup, Supervisor, ViewEvent,
 };
+use ringbeat_health::watch::StallWatch;
 use ringbeat_mailbox::Mailbox;
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -111,10 +110,8 @@ pub struct NodeInfo {
     pub pins: Option<Pins>,
     /// Where resources have their cgroups, if there are any.
     pub cgroups: Option<Tree>,
-    /// What is not as it should be.
-    pub warnings: Vec<String>,
-    /// The main loop was refused what it asked for.
-    pub loop_is_normal: bool,
+    /// Why the main loop was refused real-time scheduling.
+    pub loop_error: Option<String>,
     /// What real-time scheduling was granted to the thread of the probes.
     pub realtime: Arc<Mutex<Realtime>>,
     /// Held as long as the daemon runs.
@@ -150,7 +147,7 @@ pub struct Runtime {
     /// The keys that the last reload has read.
     reloaded_keys: Option<Keys>,
     links: Links,
-    link_watch: LinkWatch,
+    faults: faults::FaultWatch,
     stall_watch: StallWatch,
     address_port: AddressPort,
     floating: FloatingIps,
@@ -231,7 +228,7 @@ impl Runtime {
             floating: FloatingIps::new(config.own().witness(), Mutation::None),
             drift: DriftBound::apply(config, &kernel),
             active_ns: now_ns,
-            link_watch: LinkWatch::default(),
+            faults: faults::FaultWatch::default(),
             stall_watch: StallWatch::default(),
             reloading: None,
             key_change: KeyChange::default(),
@@ -385,8 +382,8 @@ impl Runtime {
             }
             self.links.request_echoes(&self.kernel, &self.supervisor, self.now_ns);
             self.links.check_answers(&self.kernel, &self.supervisor, self.now_ns);
-            self.info.warnings.extend(self.drift.check(&self.info.config, &self.kernel, self.now_ns));
-            self.share_faults();
+            self.drift.check(&self.info.config, &self.kernel, self.now_ns);
+            self.watch_faults();
             self.continue_rotation();
             self.follow_version();
             self.threads.stop.set_status(|| self.unit_status());
@@ -453,9 +450,10 @@ impl Runtime {
             }
             MainMessage::Script(notice) => self.events.tell_script(notice),
             MainMessage::ConfigChanged(event) => {
-                self.link_watch.note_change(&event, &self.events.names, self.now_ns);
+                self.note_silence(&event);
                 self.events.journal.tell(record(event, boot_ns()));
             }
+            MainMessage::Fault(event) => self.events.tell_own(event),
             MainMessage::Reloaded(event) => self.events.tell_reload(event),
             MainMessage::Alerts(alerts) => self.events.journal.set_alerts(alerts),
             MainMessage::AddressOptions(options) => self.feed_addresses(addresses::Input::Options(options)),
@@ -464,7 +462,7 @@ impl Runtime {
             MainMessage::Write { path, text } => drop(self.files.reserve.write(path, text)),
             MainMessage::BusyUntil(until_ns) => self.restart.set_busy(until_ns),
             MainMessage::PortAnswers(answers) => {
-                self.link_watch.ring_ports.take_answers(&answers, &self.supervisor);
+                self.faults.links.ring_ports.take_answers(&answers, &self.supervisor);
             }
         }
     }
@@ -521,7 +519,7 @@ impl Runtime {
             }
             Output::Watchdog(action) => return self.watchdog.carry_out(action),
             Output::Told(told) => {
-                self.link_watch.note(&told, self.kernel.identity.slot);
+                self.faults.links.note(&told, self.kernel.identity.slot);
                 self.events.tell(&told, &self.kernel.links, self.supervisor.detector());
             }
             Output::Event { event, view, stamp_ns } => {

@@ -11,6 +11,7 @@ use ringbeat_control::{
     ChangeStage, ErrorReply, Event, QuorumChange, QuorumNode, QuorumReport, TakeoverRule, code,
 };
 use ringbeat_core::node::supervisor::Input;
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_import::corosync::SAVED_FILE;
 
 use super::Runtime;
@@ -88,14 +89,14 @@ impl Runtime {
     }
 
     /// Why a node that has never joined has no quorum.
-    pub fn unconfirmed_warning(&self) -> Option<String> {
+    pub(super) fn unconfirmed_fault(&self) -> Option<Fault> {
         let membership = Some(self.supervisor.membership()).filter(|it| !it.is_confirmed())?;
         let unmet: Vec<String> = bits(membership.unmet()).map(|slot| self.events.name_of(slot)).collect();
-        let what = "no quorum until every node has been seen once with these nodes and votes";
+        let fault = Fault::new(FaultKind::VotersUnconfirmed);
         Some(if unmet.is_empty() {
-            format!("{what}: all have been seen; waiting for the previous leases to expire")
+            fault.with(": all have been seen; waiting for the previous leases to expire")
         } else {
-            format!("{what}; not seen yet: {}", unmet.join(", "))
+            fault.with(format_args!("; not seen yet: {}", unmet.join(", ")))
         })
     }
 
@@ -103,7 +104,7 @@ impl Runtime {
     pub(super) fn unit_status(&self) -> String {
         let verdict = self.supervisor.membership().quorum().verdict();
         let step = crate::discovery::warnings().into_iter().next();
-        let text = step.or_else(|| self.unconfirmed_warning()).or_else(|| self.awaited_warning());
+        let text = step.or_else(|| Some(self.unconfirmed_fault().or_else(|| self.awaited_fault())?.text("")));
         let text = text.unwrap_or_else(|| {
             let state =
                 if verdict.quorate { "quorate".to_owned() } else { format!("no quorum: {}", verdict.why) };
@@ -118,12 +119,9 @@ impl Runtime {
     }
 
     /// What to do about a sole survivor that keeps this node from having quorum.
-    pub fn awaited_warning(&self) -> Option<String> {
+    pub(super) fn awaited_fault(&self) -> Option<Fault> {
         let name = self.events.name_of(self.supervisor.membership().survivor_outside()?);
-        Some(format!(
-            "no quorum without {name}, which is the sole survivor and may serve alone; bring it back or, if it is \
-             off for good, run `ringbeat cluster recover`"
-        ))
+        Some(Fault::new(FaultKind::SurvivorAwaited).about(name))
     }
 
     /// The electorate is confirmed: the first one of this cluster, or one that has taken the place of another.

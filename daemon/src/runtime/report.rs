@@ -3,24 +3,21 @@
 use std::collections::BTreeMap;
 
 use ringbeat_adapters::client_networks;
-use ringbeat_adapters::link_watch::edge_state;
 use ringbeat_adapters::operations;
 use ringbeat_admin::readiness::MembershipFacts;
 use ringbeat_admin::snapshot::NodeSample;
-use ringbeat_cluster::membership::choice::bits;
-use ringbeat_cluster::protocol::Versions;
-use ringbeat_cluster::quorum::Takeover;
 use ringbeat_common::drops::Drop;
 use ringbeat_common::limits::STALL_TOLD_US;
 use ringbeat_common::slot::Slot;
 use ringbeat_common::view::View;
-use ringbeat_config::{Datapath, Node, Totem};
+use ringbeat_config::Datapath;
 use ringbeat_control::{
     AddressReport, Bpf, DaemonState, EdgeReport, ErrorReply, GateStats, HandoverReport, LeaseReport,
-    LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, PeerStanding, QuorumChange, Request,
-    RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
+    LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, PeerStanding, Request, Stats, Status,
+    ViewReport, Votes, code, incarnation_text,
 };
 use ringbeat_core::node::admin::{RestartObstacle, change_progress};
+use ringbeat_health::watch::edge_state;
 
 use super::Runtime;
 use crate::address::wire::mac_text;
@@ -31,10 +28,8 @@ use crate::meter::histograms;
 use crate::plane;
 use crate::plane::features::Feature;
 use crate::plane::reading::{SILENCES_MS, quantiles};
-use crate::process::scheduling::STARTING;
-use crate::ring::protocol::versions;
 use crate::sys::clock::boot_ns;
-use crate::sys::{realtime, resident};
+use crate::sys::resident;
 use ringbeat_core::node::floating::ConfiguredStatus;
 use ringbeat_core::node::supervisor::Gate;
 
@@ -60,7 +55,10 @@ pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>
         Request::Reload { .. } => {
             Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not read files"))
         }
-        Request::Snapshot { .. } => Reply::Sample(Box::new(sample(runtime))),
+        Request::Snapshot { .. } => {
+            runtime.share_faults();
+            Reply::Sample(Box::new(sample(runtime)))
+        }
         Request::TestSession { step } => runtime.test_step(step).map_or_else(Reply::Error, Reply::Test),
         Request::Handover { ms } => handover(runtime, ms, keys),
         Request::Quorum => Reply::Quorum(Box::new(runtime.quorum_report())),
@@ -123,6 +121,7 @@ fn sample(runtime: &Runtime) -> NodeSample {
             name(runtime, slot)
         }),
         status,
+        view_faults: runtime.view_faults(),
         quorum: runtime.quorum_report(),
         peers: peers(runtime),
         links,
@@ -154,73 +153,13 @@ fn handover(runtime: &mut Runtime, ms: u32, keys: Option<Keys>) -> Reply {
 fn status(runtime: &Runtime) -> Status {
     let slots = runtime.peer_slots();
     let heard = runtime.supervisor.detector().heard();
-    let mut realtime =
-        runtime.info.realtime.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-    realtime.granted &= !runtime.info.loop_is_normal;
-    let mut warnings = runtime.info.warnings.clone();
-    warnings.extend(runtime.stall_watch.warning(crate::sys::clock::boot_ns()));
-    warnings.extend(crate::discovery::warnings());
-    warnings.extend(runtime.links.warnings(&runtime.kernel));
-    warnings.extend(runtime.address_warnings().chain(runtime.prefix_warnings()));
-    warnings.extend(runtime.threads.pacemaker.warnings());
+    let faults = runtime.daemon_faults().into_iter().chain(runtime.view_faults());
+    let warnings: Vec<String> = faults.map(|fault| fault.text(runtime.info.config.own().name())).collect();
     let mut support = runtime.info.support.clone();
     if support.has(Feature::GracefulRestart).is_ok() {
         let obstacle = RestartObstacle::socket_peer(&runtime.supervisor, runtime.kernel_links());
         support.note(Feature::GracefulRestart, obstacle.map_or(Ok(()), |it| Err(runtime.obstacle_text(it))));
     }
-    if realtime::is_over_budget() {
-        realtime.granted = false;
-        // In SCHED_DEADLINE it has a watch of its own.
-        if realtime.probe.starts_with("fifo") || realtime::is_breathless() {
-            "normal: given up".clone_into(&mut realtime.probe);
-        }
-        warnings
-            .push("real-time scheduling was turned off because a thread exceeded its CPU budget".to_owned());
-    } else if !realtime.granted && realtime.probe != STARTING && runtime.info.config.cluster().realtime() {
-        warnings.push(format!(
-            "real-time setup is incomplete: heartbeat thread: {}; memory: {}",
-            realtime.probe, realtime.memory
-        ));
-    }
-    if let Some(other) = runtime.supervisor.duplicate().and_then(incarnation_text) {
-        warnings.push(format!(
-            "duplicate node id: another machine runs with this node's id, as incarnation {other}"
-        ));
-    }
-    let membership = runtime.supervisor.membership();
-    warnings.extend(runtime.unconfirmed_warning());
-    if let Some(change) = runtime.change_report() {
-        let QuorumChange { from, to, can_begin, .. } = change;
-        let what = if can_begin { "are being changed" } else { "cannot be changed as configured" };
-        warnings.push(format!(
-            "nodes, votes, quorum options or timeouts {what} (version {from} to {to}): see `ringbeat quorum`"
-        ));
-    }
-    warnings.extend(runtime.events.restart_warning());
-    warnings.extend(runtime.survivor_warning());
-    warnings.extend(runtime.awaited_warning());
-    warnings.extend(bits(membership.ring_unreachable()).map(|slot| runtime.ring_warning(slot)));
-    let verdict = membership.quorum().verdict();
-    let services = runtime.info.config.services().len();
-    if verdict.takeover() == Takeover::Fenced && services != 0 {
-        warnings.push(format!(
-            "{}, but no majority: `[[address]]` entries cannot be assigned until the absent nodes are back \
-             or known to be off; see `ringbeat cluster recover --help`",
-            verdict.why
-        ));
-    }
-    if runtime.key_change.is_pending(&runtime.supervisor) {
-        warnings.push(crate::configuration::keys::ROTATION_WAITS.to_owned());
-    } else if runtime.supervisor.keyring().held().all().count() > 1 {
-        warnings
-            .push("a key change is in progress: `ringbeat key status` shows the remaining steps".to_owned());
-    }
-    let ring = runtime.threads.ring.report();
-    warnings.extend(another_pace(runtime.info.config.ring().totem(), &ring));
-    warnings.extend(older_protocol(versions(), &ring));
-    let name = |slot: u8| runtime.info.config.nodes().iter().find(|node| node.slot() == slot).map(Node::name);
-    let apart = runtime.links.apart.iter().filter_map(|(slot, theirs)| Some((name(*slot)?, *theirs)));
-    warnings.extend(apart.map(|(name, theirs)| strange_protocol(name, versions(), theirs)));
     let missing = ringbeat_ebpf_object::MISSING;
     Status {
         cluster: runtime.info.config.cluster().name().to_owned(),
@@ -234,7 +173,7 @@ fn status(runtime: &Runtime) -> Status {
         config_path: runtime.info.config_path.display().to_string(),
         bpf: Bpf { compiled: ringbeat_ebpf_object::KERNEL.is_some(), reason: missing.map(str::to_owned) },
         kernel: support.report(),
-        realtime,
+        realtime: runtime.realtime(),
         links_up: own_links(runtime).filter(|(index, _)| runtime.links.all[*index].fault.is_none()).count()
             as u32,
         links_total: own_links(runtime).count() as u32,
@@ -252,45 +191,11 @@ fn status(runtime: &Runtime) -> Status {
         client_network_faults: client_networks::faults(&runtime.floating, |slot| {
             runtime.events.name_of(slot)
         }),
-        ring,
+        ring: runtime.threads.ring.report(),
         warnings,
         pins: runtime.info.pins.as_ref().map(|pins| pins.folder().display().to_string()),
         adopted: runtime.info.adopted.then(|| "planned restart, incarnation kept".to_owned()),
     }
-}
-
-/// That the members of the ring are configured to different times, and it turns by another one's.
-fn another_pace(totem: &Totem, ring: &RingReport) -> Option<String> {
-    let (token_ms, hold_ms) = (u64::from(totem.token_ms), u64::from(totem.hold_ms));
-    // A report that has not been made yet has neither.
-    (ring.token_ms != 0 && (token_ms, hold_ms) != (ring.token_ms, ring.hold_ms)).then(|| {
-        format!(
-            "the ring uses another node's timing (token {} and hold {} ms), but this node has {token_ms} \
-             and {hold_ms}: make [ring] the same on every node",
-            ring.token_ms, ring.hold_ms
-        )
-    })
-}
-
-/// That messages are written for a member of an older build.
-fn older_protocol(ours: Versions, ring: &RingReport) -> Option<String> {
-    let spoken = ring.protocol;
-    (spoken != 0 && spoken < u64::from(ours.newest)).then(|| {
-        format!(
-            "the ring uses protocol version {spoken} because a member supports no newer one; this node \
-             supports {}: finish the rolling upgrade",
-            ours.newest
-        )
-    })
-}
-
-/// That a peer's build is too far from this one to share a view.
-fn strange_protocol(peer: &str, ours: Versions, theirs: Versions) -> String {
-    let [ours, theirs] = [ours, theirs].map(|it| format!("{} to {}", it.oldest, it.newest));
-    format!(
-        "{peer} supports protocol versions {theirs} and this node {ours}, so they cannot form a cluster: \
-         install releases with a common version"
-    )
 }
 
 fn view_of(runtime: &Runtime, view: View) -> Option<ViewReport> {

@@ -5,9 +5,11 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 use std::{io, thread};
 
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_mailbox::Wake;
 
 use crate::disk::persist::StateFile;
+use crate::faults::FaultObserver;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime;
 use crate::sys::watchdog::Watchdog;
@@ -46,7 +48,7 @@ impl WatchdogThread {
             if let Some(priority) = priority {
                 let _ = realtime::enter(priority);
             }
-            let mut device = MarkedDevice { armed: None, mark };
+            let mut device = MarkedDevice { armed: None, mark, fault: FaultObserver::default() };
             for request in waiting {
                 if let Some(result) = device.carry_out(request) {
                     let _ = finished.send(result);
@@ -76,6 +78,7 @@ impl WatchdogThread {
 struct MarkedDevice {
     armed: Option<Watchdog>,
     mark: StateFile,
+    fault: FaultObserver,
 }
 
 impl MarkedDevice {
@@ -103,15 +106,19 @@ impl MarkedDevice {
             // The next daemon arms and feeds a device that it needs, but would not disarm one that it does not.
             tracing::error!(%error, file = %self.mark.path().display(), "cannot record that the watchdog is armed; a restart of ringbeatd may reset this machine");
         }
-        match Watchdog::arm(path, timeout_s) {
+        let result = Watchdog::arm(path, timeout_s);
+        self.fault.report(
+            result
+                .as_ref()
+                .err()
+                .map(|error| Fault::new(FaultKind::WatchdogFailing).about(&device).with(error)),
+        );
+        match result {
             Ok(armed) => {
                 self.armed = Some(armed);
                 DeviceResult::Armed { device, timeout_s }
             }
-            Err(error) => {
-                tracing::warn!(%error, %device, "cannot arm the watchdog");
-                DeviceResult::NotArmed
-            }
+            Err(_) => DeviceResult::NotArmed,
         }
     }
 

@@ -66,12 +66,17 @@ fn map_by_pages() -> io::Result<OwnedFd> {
     Ok(faults)
 }
 
+/// Gives the free memory of all heaps back to the kernel.
+pub fn trim_heaps() {
+    // SAFETY: it takes free memory only.
+    unsafe { libc::malloc_trim(0) };
+}
+
 /// Gives back what only a start has needed: free memory between what is used, which came from reading kernel programs,
 /// and what of the program's files was read once. What is needed again comes from those. Of locked memory nothing can be given
 /// back.
 pub fn shed() {
-    // SAFETY: it takes free memory only.
-    unsafe { libc::malloc_trim(0) };
+    trim_heaps();
     for (start, length) in unchanged(&fs::read_to_string("/proc/self/smaps").unwrap_or_default()) {
         // SAFETY: nobody can write there, and nobody has: the same bytes come back from the file.
         unsafe { libc::madvise(std::ptr::with_exposed_provenance_mut(start), length, libc::MADV_DONTNEED) };

@@ -43,7 +43,7 @@ fn other_nodes(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("a link between two other nodes");
     lab.cut(&Cut::node("n3").peer("n1").link(1))?;
-    finds(&n2, 0, &["links: warning: on n3: link 1 (hb1) gets no heartbeats from n1"])?;
+    finds(&n2, 0, &["links: warning: no heartbeats on link 1 between: n1 - n3"])?;
     lab.heal(None)?;
 
     ctx.step("a node that is cut off suspects itself");

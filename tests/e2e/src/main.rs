@@ -30,6 +30,7 @@ mod doctor;
 mod drills;
 mod endings;
 mod execution;
+mod faults;
 mod fencing;
 mod floating;
 mod frame;
@@ -305,6 +306,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         codes::TESTS,
         locks::TESTS,
         endings::TESTS,
+        faults::TESTS,
         heirs::TESTS,
         sysrq::TESTS,
         fencing::TESTS,

@@ -54,6 +54,7 @@ fn group(ctx: &mut Ctx) -> Result<()> {
         ("-o json events", "config_changed"),
         ("why leaky", "As recorded on n1, n2, n3"),
         ("explain web", "n3"),
+        ("resource is-here leaky", "no: leaky is "),
         ("simulate failover --kill n1", "web: n"),
         ("doctor", "config: ok"),
         ("config show", "(hidden)"),

@@ -112,7 +112,11 @@ fn other_nodes(ctx: &mut Ctx) -> Result<()> {
     shell(&n1, "rm /run/broken")?;
     lab.heal(None)?;
     prints(&n3, "mon -1", &["OK:"])?;
-    prints(&n3, "doctor", &["links: warning: on n1: link 1", "to n2 missed its timeout", " found ("])?;
+    prints(
+        &n3,
+        "doctor",
+        &["links: warning: link 1 has had outages in the last hour: ", "1 on n1", " found ("],
+    )?;
     lab.down()
 }
 

@@ -14,7 +14,7 @@ use super::report::Tally;
 use crate::process::{self, Workspace};
 
 /// The crates of the pure machines and their simulations. No load changes their result.
-const PURE: [&str; 4] = ["daemon/cluster", "daemon/policy", "daemon/core", "daemon/sim"];
+const PURE: [&str; 5] = ["daemon/cluster", "daemon/policy", "daemon/core", "daemon/health", "daemon/sim"];
 /// Modules of `daemon/tests` that race two threads, take real-time priority or measure memory.
 const DEMANDING: [&str; 7] = ["hammer", "gates", "programs", "deadline", "realtime", "loans", "witness"];
 /// The test targets of the first tier. They link their crate's library, so they need no second build of it.

@@ -176,7 +176,7 @@ fn unsafe_in_its_rooms(source: &Source, halves: &Halves) -> Vec<Finding> {
 
 /// The core replays: the same inputs give the same outputs, on any machine, at any time.
 fn pure_core(source: &Source, halves: &Halves) -> Vec<Finding> {
-    if !["daemon/cluster/src/", "daemon/policy/src/", "daemon/core/src/"]
+    if !["daemon/cluster/src/", "daemon/policy/src/", "daemon/core/src/", "daemon/health/src/"]
         .iter()
         .any(|root| source.path.starts_with(root))
     {

@@ -112,10 +112,7 @@ impl FailoverNode {
     pub(super) fn take_report(&mut self, report: Report) {
         self.health.supervised(&report, self.now_ns, self.wall_ms());
         match report {
-            Report::Failing { .. } | Report::StopVerified { is_running: false, .. } => {}
-            Report::StopVerified { resource, .. } => {
-                tracing::warn!(resource, "the agent reports the resource as running after its own stop");
-            }
+            Report::Failing { .. } | Report::StopVerified { .. } | Report::UnitOrdered { .. } => {}
             Report::Extended { order, timeout } => {
                 if let Some(&JobOwner::Action(id)) = self.jobs.owner(order) {
                     self.feed(ControllerInput::ActionExtended { id, timeout_ms: timeout.as_millis() as u64 });

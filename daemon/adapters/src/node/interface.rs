@@ -155,6 +155,8 @@ pub enum NodeOutput {
         resource: String,
         stamp_ns: u64,
     },
+    /// A fault of this node has begun or ended.
+    Fault(Event),
     /// An event of a script or a trial.
     Notice(ScriptNotice),
     Draining(Option<u64>),

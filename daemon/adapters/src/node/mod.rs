@@ -116,7 +116,7 @@ impl FailoverNode {
             NodeInput::ProposalEnded { from, result } => {
                 self.feed(ControllerInput::ProposalEnded { from, result })
             }
-            NodeInput::Obstacles(obstacles) => self.health.set_obstacles(obstacles),
+            NodeInput::Obstacles(obstacles) => self.health.set_obstacles(obstacles, now_ns, self.wall_ms()),
             NodeInput::Observed(found) => {
                 self.trial.observe(found, &mut self.health, &mut self.controller, now_ns)
             }
@@ -269,7 +269,9 @@ impl FailoverNode {
         self.end_validations();
         self.watch_takeover();
         // These outputs precede the controller's, so a test is cancelled before a fencing uses its device.
-        let work = self.health.report(&self.controller, &mut self.descriptions, self.now_ns);
+        let wall_ms: u64 = self.wall_ms();
+        let work = self.health.report(&self.controller, &mut self.descriptions, self.now_ns, wall_ms);
+        self.outputs.extend(work.events.into_iter().map(NodeOutput::Fault));
         for id in work.cancelled {
             self.abandon_job(&JobOwner::DeviceTest(id));
         }

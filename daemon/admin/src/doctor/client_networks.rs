@@ -4,7 +4,7 @@ use ringbeat_control::{ClientNetworkReport, ClusterSnapshot};
 
 use super::{Finding, Health};
 
-pub(super) const CHECK: &str = "client network";
+const CHECK: &str = "client network";
 
 /// None while there is a fault, which is a problem of the snapshot, and on a node without floating IPs or peers.
 pub fn client_network_finding(snapshot: &ClusterSnapshot) -> Option<Finding> {

@@ -1,11 +1,12 @@
-//! The checks of a snapshot: quorum, nodes, resources and fencing.
+//! The problems and notices of a snapshot, each with its advice.
 
 use ringbeat_config::Config;
 use ringbeat_control::{ClusterSnapshot, HealthLevel, MemberState, NodeSnapshot, PeerStanding, Problem};
+use ringbeat_health::{FaultKind, FaultScope};
 
 use super::reachability::{isolation, ports, ring_ports, slow_link};
 use super::{Finding, Health};
-use crate::snapshot::{CLUSTER_STOPPED, cut_off_peer};
+use crate::snapshot::cut_off_peer;
 
 /// Resources that get a finding of their own. The snapshot's problems count the rest.
 const RESOURCES_MAX: usize = 20;
@@ -16,7 +17,9 @@ pub fn cluster_findings(snapshot: &ClusterSnapshot, config: Option<&Config>) -> 
     let absent = snapshot.nodes.iter().filter(|node| !node.state.is_member() && !is_waiting(snapshot, node));
     let mut findings = Vec::from_iter(isolation(snapshot));
     findings.extend(absent.map(|node| absent_node(snapshot, node, &ring)));
-    findings.extend(snapshot.problems.iter().filter_map(|problem| of_problem(snapshot, problem, &ring)));
+    let listed =
+        snapshot.problems.iter().chain(&snapshot.notices).filter(|it| !is_shown_elsewhere(snapshot, it));
+    findings.extend(listed.map(|problem| of_problem(snapshot, problem, &ring)));
     findings.extend(resource_details(snapshot).take(RESOURCES_MAX));
     let resources = snapshot.failover.resources.len() + snapshot.failover.resources_omitted as usize;
     for (check, found) in [
@@ -118,87 +121,44 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> F
     Finding::new("nodes", health, format!("{name} {found}"), advice)
 }
 
-/// None for the problems that other checks report in more detail.
-fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Option<Finding> {
-    let open_ring =
-        format!("open the ring's UDP port{ring} on all nodes, and check that `cipher` is the same on all");
-    let (check, advice) = match problem.code.as_str() {
-        "node_lost" | "node_fenced" | "node_offline" | "link_down" | "link_degraded" | "link_flapping"
-        | "daemon_warning" | "node_parted" => return None,
-        "failover_not_ready" | "fence_device_failed" if snapshot.failover.known => return None,
-        "fence_device_failed" => ("fence devices", "check the device, its address and its credentials"),
-        "failover_not_ready" => ("readiness", "run `ringbeat doctor` on a node that runs resources"),
-        "node_kept_off" => (
-            "nodes",
-            "after the repair, run `ringbeat resource cleanup` and `ringbeat node unmaintenance NODE`",
-        ),
-        "node_unreported" => ("nodes", "run doctor again"),
-        "start_blocked" => ("resources", "remove that cause before you clean up"),
-        "node_cut_off" => {
-            (super::client_networks::CHECK, "check that node's switch port, its VLAN and its cable")
+/// Other checks report these in more detail.
+fn is_shown_elsewhere(snapshot: &ClusterSnapshot, problem: &Problem) -> bool {
+    match FaultKind::of(problem) {
+        FaultKind::NodeLost | FaultKind::NodeFenced | FaultKind::NodeOffline | FaultKind::NodeParted => true,
+        FaultKind::FailoverNotReady | FaultKind::FenceDeviceFailed => snapshot.failover.known,
+        _ => false,
+    }
+}
+
+/// The faults that the nodes have observed, for a `doctor` of release 0.5.0 on another node.
+pub fn host_fault_findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+    let all = snapshot.problems.iter().chain(&snapshot.notices);
+    let observed = all.filter(|problem| FaultKind::of(problem).row().scope == FaultScope::Host);
+    observed.map(|problem| of_problem(snapshot, problem, "")).collect()
+}
+
+fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Finding {
+    let kind: FaultKind = FaultKind::of(problem);
+    let row = kind.row();
+    if problem.acknowledged {
+        return Finding::good(row.check, format!("acknowledged: {}", problem.text));
+    }
+    // The snapshot and the node configuration make some advice more exact than the table's.
+    let advice: String = match kind {
+        FaultKind::NoQuorum if isolation(snapshot).is_some() => {
+            "run `ringbeat mon -1` on another node first: the others may have quorum; `ringbeat cluster recover --help` \
+             covers nodes that are gone for good"
+                .to_owned()
         }
-        "holder_cut_off" => (
-            super::client_networks::CHECK,
-            "check that node's switch port, its VLAN and its cable; `ringbeat explain NAME` shows why the address has not moved",
-        ),
-        "client_network_silent" => {
-            (super::client_networks::CHECK, "check the switch, and the ports of these nodes")
+        FaultKind::RingNotOperational | FaultKind::RingPortBlocked | FaultKind::RingPathBlocked => {
+            format!("open the ring's UDP port{ring} on all nodes, and check that `cipher` is the same on all")
         }
-        "check_failed" => ("checks", "repair what the check tests; `ringbeat events` shows its error"),
-        "disk_failing" => (super::STATE_DISK, "read `dmesg` there, and repair the disk or its file system"),
-        "no_quorum" if isolation(snapshot).is_some() => (
-            "quorum",
-            "run `ringbeat mon -1` on another node first: the others may have quorum; `ringbeat cluster recover --help` covers nodes that are gone for good",
-        ),
-        "no_quorum" => (
-            "quorum",
-            "bring the absent nodes back; `ringbeat cluster recover --help` covers nodes that are gone for good",
-        ),
-        "ring_not_operational" | "ring_port_blocked" => ("ring", open_ring.as_str()),
-        "store_unavailable" => (
-            "store",
-            snapshot.configuration.store_hint.as_deref().unwrap_or("run doctor again in a few seconds"),
-        ),
-        "store_error" => ("store", "free space in the state directory, or repair its disk"),
-        "disk_full" => {
-            ("disk space", "free space there; `df` and `df -i` show whether blocks or inodes have run out")
-        }
-        "duplicate_node" => ("nodes", "stop the wrong machine, then restart the daemon on the right one"),
-        "failover_blocked" | "fencing_pending" => (
-            "fencing",
-            "check the fence device; if the node is certainly off, run `ringbeat fence NODE --reason WHY --confirm`",
-        ),
-        "maintenance_mode" => {
-            ("resources", "when the work is done, run `ringbeat property unset maintenance_mode`")
-        }
-        "former_engine" => {
-            ("takeover", "to give the resources back to that engine, run `ringbeat cluster takeover --undo`")
-        }
-        "takeover_unfinished" => {
-            ("takeover", "fix the cause of any error; the daemon repeats the step by itself")
-        }
-        "operation_pending" => ("operations", "`ringbeat mon` shows its progress"),
-        "resources_stopped" if problem.text.starts_with(CLUSTER_STOPPED) => {
-            ("resources", "run `ringbeat cluster start --all`")
-        }
-        "resources_stopped" => ("resources", "run `ringbeat property unset stop_all_resources`"),
-        "node_standby" => ("nodes", "when the work is done, run `ringbeat node unstandby NODE`"),
-        "node_maintenance" => ("nodes", "when the work is done, run `ringbeat node unmaintenance NODE`"),
-        "node_flapping" => ("nodes", "`ringbeat why NODE` shows why it keeps failing"),
-        "node_outdated" => ("nodes", "upgrade Ringbeat on that node"),
-        "address_down" => {
-            ("resources", "`ringbeat status` on each node shows why it cannot hold the address")
-        }
-        "resource_failures" => (
-            "resources",
-            "`ringbeat resources` shows the failures; fix the cause, then run `ringbeat resource cleanup NAME`",
-        ),
-        _ => {
-            ("resources", "`ringbeat why NAME` shows the last change, and `ringbeat explain NAME` the scores")
-        }
+        FaultKind::StoreUnavailable => snapshot.configuration.store_hint.as_deref().unwrap_or(row.advice).to_owned(),
+        _ => row.advice.to_owned(),
     };
-    let health = if problem.severity == HealthLevel::Critical { Health::Bad } else { Health::Warning };
-    Some(Finding::new(check, health, &problem.text, advice))
+    // A node with such a disk cannot vote on a change, although the cluster still serves.
+    let is_bad: bool = problem.severity == HealthLevel::Critical || kind == FaultKind::DiskFailing;
+    Finding::new(row.check, if is_bad { Health::Bad } else { Health::Warning }, &problem.text, advice)
 }
 
 /// The reason for each resource that is not in its intended state.

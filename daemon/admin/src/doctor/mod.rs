@@ -18,11 +18,11 @@ mod safety;
 use serde::Serialize;
 
 pub use self::client_networks::client_network_finding;
-pub use self::cluster::cluster_findings;
+pub use self::cluster::{cluster_findings, host_fault_findings};
 pub use self::devices::device_findings;
 pub use self::kernel::kernel_findings;
 pub use self::node::NodeCheck;
-pub use self::nodes::{STATE_DISK, node_findings};
+pub use self::nodes::node_findings;
 pub use self::placement::placement_findings;
 pub use self::readiness::readiness_findings;
 pub use self::safety::{lease_finding, safety_findings};

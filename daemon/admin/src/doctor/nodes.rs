@@ -7,26 +7,30 @@ use ringbeat_control::InspectionReport;
 use super::node::{NodeCheck, SETTINGS};
 use super::{Finding, Health};
 
-/// The check that only a daemon makes, because a hung disk would hang the command.
-pub const STATE_DISK: &str = "state disk";
-
 /// The findings of all nodes. One that several nodes have is listed once. `others` is none if they could not be asked.
-pub fn node_findings(own: &NodeCheck, others: Option<InspectionReport>) -> Vec<Finding> {
+///
+/// A check that has a finding among `known` is not called good here.
+pub fn node_findings(own: &NodeCheck, others: Option<InspectionReport>, known: &[Finding]) -> Vec<Finding> {
     let name = &own.status.node_name;
     let members = own.status.view.iter().flat_map(|view| view.members.clone());
     let others = others
         .unwrap_or_else(|| InspectionReport { silent: members.collect(), ..InspectionReport::default() });
     // The command has printed this node's kernel features already.
-    let hooks = super::datapath::choices(&own.links[1]).map(|it| (name.clone(), it));
+    let hooks = super::datapath::choices(&own.links).map(|it| (name.clone(), it));
     let own =
         own.findings().into_iter().filter(|it| it.check != "kernel").map(|finding| (name.clone(), finding));
-    join(own.chain(hooks).collect(), name, others)
+    join(own.chain(hooks).collect(), name, others, known)
 }
 
-fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) -> Vec<Finding> {
+fn join(
+    mut all: Vec<(String, Finding)>,
+    own: &str,
+    others: InspectionReport,
+    known: &[Finding],
+) -> Vec<Finding> {
     let unchecked =
         |found: &str| Finding::new("nodes", Health::Warning, found, "run `ringbeat doctor` on that node");
-    for report in others.findings.into_iter().filter(|report| report.node != own || report.of == STATE_DISK) {
+    for report in others.findings.into_iter().filter(|report| report.node != own) {
         let health = if report.is_error { Health::Bad } else { Health::Warning };
         let finding = match report.of.as_str() {
             crate::snapshot::witness::PROBLEMS => continue,
@@ -75,7 +79,7 @@ fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) ->
         ("stalls", "none longer than half a heartbeat timeout"),
         (SETTINGS, "equal"),
     ] {
-        if findings.iter().all(|finding| finding.check != check) {
+        if findings.iter().chain(known).all(|finding| finding.check != check) {
             findings.push(Finding::good(check, format!("{found} ({checked} checked)")));
         }
     }
@@ -132,7 +136,7 @@ mod tests {
             silent: vec!["n4".to_owned()],
             away: Vec::new(),
         };
-        let findings = join(own.map(|finding| ("n2".to_owned(), finding)).to_vec(), "n2", others);
+        let findings = join(own.map(|finding| ("n2".to_owned(), finding)).to_vec(), "n2", others, &[]);
         let warnings: Vec<&str> =
             findings.iter().filter(|it| it.health != Health::Good).map(|it| it.found.as_str()).collect();
         assert_eq!(

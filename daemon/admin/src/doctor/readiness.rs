@@ -1,6 +1,7 @@
 //! The readiness table, and the failures that no check would notice.
 
-use ringbeat_control::ClusterSnapshot;
+use ringbeat_control::{ClusterSnapshot, Problem};
+use ringbeat_health::FaultKind;
 use ringbeat_policy::desired::Moment;
 
 use super::{Finding, Health};
@@ -9,6 +10,9 @@ use crate::outlook::short_list;
 /// One finding for each effect of each member's loss, and one for the last drill.
 pub fn readiness_findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let (mut findings, forecasts) = (Vec::new(), &snapshot.readiness);
+    let has =
+        |list: &[Problem]| list.iter().any(|problem| FaultKind::of(problem) == FaultKind::FailoverNotReady);
+    let is_acknowledged: bool = has(&snapshot.notices) && !has(&snapshot.problems);
     let members = snapshot.nodes.iter().filter(|node| node.state.is_member() && !forecasts.is_empty());
     for node in members.map(|node| &node.name) {
         let row = |health: Health, text: &str, advice: &str| {
@@ -18,12 +22,23 @@ pub fn readiness_findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
             findings.push(row(Health::Warning, "the outcome is not computed yet", "run doctor again"));
             continue;
         };
+        let risk = |text: &str| {
+            if is_acknowledged {
+                row(Health::Good, &format!("{text} (acknowledged)"), "")
+            } else {
+                row(Health::Warning, text, "")
+            }
+        };
         findings.extend(forecast.effects.is_empty().then(|| row(Health::Good, "no resource would move", "")));
         if let Some(delay) = &forecast.delay {
-            findings.push(row(Health::Warning, delay, ""));
+            findings.push(risk(delay));
         }
         findings.extend(forecast.effects.iter().map(|effect| {
-            row(if effect.is_outage() { Health::Warning } else { Health::Good }, &effect.to_string(), "")
+            if effect.is_outage() {
+                risk(&effect.to_string())
+            } else {
+                row(Health::Good, &effect.to_string(), "")
+            }
         }));
     }
     if let Some(last) = findings.iter_mut().rfind(|it| it.health != Health::Good && it.advice.is_empty()) {

@@ -68,8 +68,10 @@ pub fn set(draft: &mut Draft, section: Section, settings: &[Attribute]) -> Resul
 /// `typed` is the key as the user wrote it, which decides the unit of a bare number.
 fn parse(key: &str, typed: &str, text: &str) -> Result<Value, EditError> {
     match key {
-        "gateways" if text.starts_with('[') => Ok(parameter(text)),
-        "gateways" => Ok(text.split([',', ' ']).filter(|it| !it.is_empty()).collect::<Array>().into()),
+        "gateways" | "acknowledged" if text.starts_with('[') => Ok(parameter(text)),
+        "gateways" | "acknowledged" => {
+            Ok(text.split([',', ' ']).filter(|it| !it.is_empty()).collect::<Array>().into())
+        }
         _ if key.ends_with("_ms") => ms(typed, text)
             .map(Value::from)
             .map_err(|help| EditError::Refused { what: format!("{typed} needs a duration"), help }),

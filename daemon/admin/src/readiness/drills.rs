@@ -1,5 +1,6 @@
 //! The results of drills, and what no check or drill has tested.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 
 use ringbeat_common::limits::NODES_MAX;
@@ -11,7 +12,12 @@ use crate::resource_index::ResourceIndex;
 
 /// Tells configurations apart, whatever their comments and notes (FNV-1a).
 pub fn configuration_digest(desired: &Desired) -> u32 {
-    let bytes = serde_json::to_vec(desired).unwrap_or_default();
+    // An acknowledgement changes nothing that a drill tests.
+    let mut tested: Cow<'_, Desired> = Cow::Borrowed(desired);
+    if !desired.cluster.acknowledged.is_empty() {
+        tested.to_mut().cluster.acknowledged.clear();
+    }
+    let bytes = serde_json::to_vec(&tested).unwrap_or_default();
     ringbeat_common::fnv::digest_32(&bytes)
 }
 

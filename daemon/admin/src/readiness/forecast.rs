@@ -4,6 +4,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::{LossEffect, LossForecast, LossOutcome};
+use ringbeat_health::FaultKind;
 use ringbeat_policy::desired::{Desired, Fence, PlacementStrategy, Role};
 use ringbeat_policy::scene::beginning;
 use ringbeat_policy::status::{Instance, NodeState};
@@ -115,7 +116,10 @@ impl<'a> Forecaster<'a> {
     fn ring_block(&self, lost: &str) -> Option<String> {
         let mut reports = self.facts.host_faults.iter().filter(|(node, _)| *node != lost);
         reports.find_map(|(node, faults)| {
-            let peer: &String = faults.network.ring_unreachable.iter().find(|peer| *peer != lost)?;
+            let peer: &String = &faults
+                .iter()
+                .find(|it| it.kind == FaultKind::RingPathBlocked && it.subject != lost)?
+                .subject;
             Some(format!("the failover needs the ring, and {peer} does not answer {node} on its port"))
         })
     }

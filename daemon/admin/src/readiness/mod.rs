@@ -7,7 +7,6 @@ mod cache;
 mod drills;
 mod fencing;
 mod forecast;
-mod hosts;
 mod rehearsal;
 mod shadow;
 #[cfg(test)]
@@ -19,13 +18,13 @@ use ringbeat_cluster::membership::Membership;
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_control::{FenceDeviceReport, ServiceRestarts};
 use ringbeat_core::node::admin::takeover::EngineState;
+use ringbeat_health::Fault;
 
 pub use self::cache::ReadinessCache;
 pub(crate) use self::drills::mark_untested;
 pub use self::drills::{configuration_digest, drill_records};
 pub use self::fencing::{FenceMethod, fence_method};
 pub use self::forecast::Forecaster;
-pub use self::hosts::{HostFaults, NetworkFaults, ResourceFault, ResourceFaultKind};
 pub use self::shadow::{ShadowCluster, awaits_checks};
 
 /// What a takeover would meet, and the planner does not know.
@@ -33,10 +32,8 @@ pub use self::shadow::{ShadowCluster, awaits_checks};
 pub struct StandbyFacts {
     /// By resource and node: why a start would fail there.
     pub obstacles: BTreeMap<(String, String), String>,
-    /// The node and the directory of each full disk.
-    pub full_disks: BTreeSet<(String, String)>,
     /// By node, if it has any.
-    pub host_faults: BTreeMap<String, HostFaults>,
+    pub host_faults: BTreeMap<String, Vec<Fault>>,
     /// The members that have yet to report theirs.
     pub unreported: BTreeSet<String>,
     /// The services that were restarted in place.

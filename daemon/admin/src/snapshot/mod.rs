@@ -15,6 +15,7 @@ use ringbeat_control::{
     LinkReport, LocationSnapshot, MemberState, NodeSnapshot, PeerReport, PeerStanding, PeerTimings,
     QuorumNode, QuorumReport, ResourceSnapshot, StateReport, Stats,
 };
+use ringbeat_health::{Fault, HealthReport};
 use ringbeat_policy::desired::{Desired, Kind, Location};
 use ringbeat_policy::plan;
 use ringbeat_policy::status::{NodeState, Status};
@@ -22,10 +23,8 @@ use ringbeat_policy::status::{NodeState, Status};
 pub use self::event_counter::EventCounter;
 use crate::overview::{self, Overview, Row, Stale};
 use crate::readiness::{MembershipFacts, ReadinessCache, StandbyFacts};
+use crate::replicas::replicas;
 use crate::resource_index::ResourceIndex;
-
-/// Begins the problem `resources_stopped` after `ringbeat cluster stop`.
-pub(crate) const CLUSTER_STOPPED: &str = "the cluster is stopped";
 
 /// The main loop's values, all from one iteration.
 #[derive(Clone, Debug)]
@@ -46,6 +45,8 @@ pub struct NodeSample {
     pub membership: MembershipFacts,
     /// The operations that are under way, or need a person.
     pub operations: Vec<OperationReport>,
+    /// The faults that it finds in its view of the cluster.
+    pub view_faults: Vec<Fault>,
 }
 
 /// Everything that a snapshot is built from.
@@ -75,7 +76,17 @@ pub struct SnapshotInputs<'a> {
 pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> ClusterSnapshot {
     let SnapshotInputs { time_ms, node, store, mut report, fencing_error, desired, status, events, facts } =
         inputs;
-    let NodeSample { status: daemon, quorum, peers, links, stats, timings, membership, operations } = node;
+    let NodeSample {
+        status: daemon,
+        quorum,
+        peers,
+        links,
+        stats,
+        timings,
+        membership,
+        operations,
+        view_faults,
+    } = node;
     let stale = Stale::of(quorum.quorate, &store);
     let configuration = configuration(store, desired);
     let empty = Desired::default();
@@ -112,6 +123,9 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> ClusterS
     };
     if quorum.quorate {
         failover.resources.iter_mut().for_each(forget_recovered);
+    }
+    if let Some(status) = &status {
+        mark_detached(&mut failover.resources, desired, status);
     }
     // A new cluster has no view until all its nodes are heard.
     let is_forming: bool = daemon.view.is_none() && peers.iter().any(|peer| !peer.own && !peer.is_up());
@@ -154,6 +168,7 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> ClusterS
         time_ms,
         health: HealthLevel::Ok,
         problems: Vec::new(),
+        notices: Vec::new(),
         status: daemon,
         nodes,
         quorum,
@@ -177,7 +192,8 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> ClusterS
         let status: Status = status.unwrap_or_default();
         checks::add(&mut snapshot, desired, &status, cache.update(desired, &status, &facts, &membership));
     }
-    snapshot.problems = problems::find(&snapshot, &facts, desired);
+    let HealthReport { problems, notices } = problems::find(&snapshot, &view_faults, &facts, desired);
+    (snapshot.problems, snapshot.notices) = (problems, notices);
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);
     snapshot
 }
@@ -193,6 +209,7 @@ pub fn has_changed(old: &ClusterSnapshot, new: &ClusterSnapshot) -> bool {
         it.links.iter().map(|link| (link.state, link.mode, peers(link))).collect()
     };
     (&old.problems, &old.quorum, &old.nodes) != (&new.problems, &new.quorum, &new.nodes)
+        || old.notices != new.notices
         || (&old.configuration, &old.status.addresses) != (&new.configuration, &new.status.addresses)
         || (&one.state, &one.coordinator, &one.resources)
             != (&other.state, &other.coordinator, &other.resources)
@@ -316,6 +333,7 @@ fn resources(desired: &Desired, rows: Vec<Row>, events: &EventCounter) -> Vec<Re
                 row.why
             },
             next: row.next,
+            detached: false,
         });
     }
     let mut resources: Vec<ResourceSnapshot> = instances
@@ -353,6 +371,14 @@ fn forget_recovered(resource: &mut ResourceSnapshot) {
         resource.instances.iter_mut().filter(|it| it.state == InstanceState::Lost && it.next.is_none())
     {
         (instance.state, instance.ok) = (InstanceState::Stopped, true);
+    }
+}
+
+fn mark_detached(resources: &mut [ResourceSnapshot], desired: &Desired, status: &Status) {
+    for (name, replicas) in replicas(desired, status).filter(|(_, replicas)| !replicas.detached.is_empty()) {
+        for instance in resources.iter_mut().filter(|it| it.name == name).flat_map(|it| &mut it.instances) {
+            instance.detached = instance.node.as_deref().is_some_and(|node| replicas.detached.contains(node));
+        }
     }
 }
 

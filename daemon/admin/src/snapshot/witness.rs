@@ -3,23 +3,10 @@
 //! Members add them to the findings with which they answer a witness's request for their checks.
 
 use ringbeat_control::{ClusterSnapshot, HealthLevel, InspectionReport, Problem};
+use ringbeat_health::{FaultKind, FaultScope};
 
 /// The name of the entry that carries a member's problems as JSON.
 pub const PROBLEMS: &str = "problems";
-/// The problems that a witness sees by itself, in its own words.
-const LOCAL_CODES: [&str; 11] = [
-    "link_down",
-    "link_degraded",
-    "link_flapping",
-    "ring_port_blocked",
-    "daemon_warning",
-    "store_error",
-    "disk_full",
-    "disk_failing",
-    "node_lost",
-    "node_fenced",
-    "node_offline",
-];
 /// An answer is one message of the ring.
 const PROBLEMS_MAX: usize = 32;
 
@@ -30,7 +17,9 @@ pub fn is_witness(snapshot: &ClusterSnapshot) -> bool {
 
 /// The text of a member's entry; none if it has no such problem.
 pub fn encode_problems(snapshot: &ClusterSnapshot) -> Option<String> {
-    let shared = snapshot.problems.iter().filter(|problem| !LOCAL_CODES.contains(&problem.code.as_str()));
+    // A witness sees the others by itself, but does not know which of them are acknowledged.
+    let is_shared = |it: &&Problem| it.acknowledged || FaultKind::of(it).row().scope == FaultScope::Resources;
+    let shared = snapshot.problems.iter().chain(&snapshot.notices).filter(is_shared);
     let shared: Vec<&Problem> = shared.take(PROBLEMS_MAX).collect();
     (!shared.is_empty() && !is_witness(snapshot)).then(|| serde_json::json!(shared).to_string())
 }
@@ -43,12 +32,18 @@ pub fn adopt_problems(snapshot: &mut ClusterSnapshot, answers: &InspectionReport
     let has_answered = |name: &String| answers.findings.iter().any(|finding| finding.node == *name);
     if !snapshot.nodes.iter().any(|node| !node.witness && has_answered(&node.name)) {
         let text: String = "resource state unknown: no node has answered this witness".to_owned();
-        problems.push(Problem { severity: HealthLevel::Warning, code: "resource_unknown".to_owned(), text });
+        let kind: String = FaultKind::ResourceUnknown.row().name.to_owned();
+        problems.push(Problem {
+            severity: HealthLevel::Warning,
+            code: kind.clone(),
+            kind,
+            text,
+            ..Problem::default()
+        });
     }
     for problem in problems {
-        if !snapshot.problems.contains(&problem) {
-            snapshot.problems.push(problem);
-        }
+        snapshot.problems.retain(|own| own.text != problem.text);
+        if problem.acknowledged { &mut snapshot.notices } else { &mut snapshot.problems }.push(problem);
     }
     snapshot.problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);

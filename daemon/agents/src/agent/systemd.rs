@@ -187,11 +187,11 @@ pub(crate) fn full_name(unit: &str) -> String {
     if has_type { unit.to_owned() } else { format!("{unit}.service") }
 }
 
-/// Gives a running unit its drop-in. A failure is only logged, because the unit is healthy.
-pub(crate) async fn add_drop_in(bus: Option<&str>, unit: &str, order: &ShutdownOrder) {
+/// Gives a running unit its drop-in. An error does not fail its action, because the unit is healthy.
+pub(crate) async fn add_drop_in(bus: Option<&str>, unit: &str, order: &ShutdownOrder) -> Result<(), String> {
     let unit: String = full_name(unit);
     if order.is_written(&unit) {
-        return;
+        return Ok(());
     }
     let added = async {
         let systemd: Systemd = Systemd::open(bus).await.map_err(refusal)?;
@@ -203,13 +203,8 @@ pub(crate) async fn add_drop_in(bus: Option<&str>, unit: &str, order: &ShutdownO
             .map_err(|error| (Code::Generic, format!("{}: {error}", order.directory.display())))?;
         systemd.reload().await
     };
-    if let Ok(Err((_, error))) = tokio::time::timeout(RELOAD_WAIT, added).await {
-        tracing::warn!(
-            unit,
-            error,
-            "cannot order the unit before the daemon; put this node in standby before a reboot"
-        );
-    }
+    // A reload that takes longer goes on without this task.
+    tokio::time::timeout(RELOAD_WAIT, added).await.unwrap_or(Ok(())).map_err(|(_, error)| error)
 }
 
 /// Removes the drop-in, if the unit has one.

@@ -232,6 +232,8 @@ impl Display for Message<'_> {
                 write!(f, "watchdog {device} armed with a timeout of {timeout_s} s")
             }
             Event::WatchdogDisarmed => f.write_str("watchdog disarmed"),
+            Event::FaultBegan { problem, .. } => f.write_str(problem),
+            Event::FaultEnded { problem, .. } => write!(f, "ended: {problem}"),
 
             Event::Unknown if ScriptEvent::of(record).is_some() => {
                 f.write_str(record.text.as_deref().unwrap_or_default())

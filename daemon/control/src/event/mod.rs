@@ -233,4 +233,8 @@ events! {
         "This node's watchdog was armed.", "";
     WatchdogDisarmed = "watchdog_disarmed", Info,
         "This node's watchdog was disarmed.", "";
+    FaultBegan { fault: String, problem: String } = "fault_began", Warning,
+        "This node has a fault that `mon` shows on all nodes.", "`ringbeat doctor` has the fix.";
+    FaultEnded { fault: String, problem: String } = "fault_ended", Info,
+        "That fault has ended.", "";
 }

@@ -79,6 +79,8 @@ impl Event {
             | Self::ClientNetworkLost { interface: text }
             | Self::ClientNetworkRestored { interface: text }
             | Self::Done { action: text }
+            | Self::FaultBegan { problem: text, .. }
+            | Self::FaultEnded { problem: text, .. }
             | Self::ResourceNowhere { reason: text }
             | Self::FencingFailed { reason: text } => text.clone(),
             _ => return None,

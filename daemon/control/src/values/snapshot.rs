@@ -26,6 +26,9 @@ pub struct ClusterSnapshot {
     pub health: HealthLevel,
     /// Everything that needs attention, critical problems first.
     pub problems: Vec<Problem>,
+    /// What leaves the cluster OK: notices, and the warnings that are acknowledged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<Problem>,
     /// This node's daemon, view, lease and ring.
     pub status: Status,
     /// Votes and the quorum rule.
@@ -96,14 +99,23 @@ pub enum HealthLevel {
 super::named!(HealthLevel { Ok = "ok", Warning = "warning", Critical = "critical" });
 
 /// Something that needs attention.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// How serious it is.
     pub severity: HealthLevel,
     /// A stable name for its class, such as `no_quorum`.
     pub code: String,
+    /// Its row in the table of faults. Some codes cover several; release 0.5.0 gives none.
+    #[serde(default)]
+    pub kind: String,
     /// One line for an administrator.
     pub text: String,
+    /// When a node first observed it, in ms since 1970. None for a problem that follows from the snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+    /// An administrator has accepted it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub acknowledged: bool,
 }
 
 /// One node.
@@ -307,6 +319,9 @@ pub struct InstanceSnapshot {
     /// The reason for the state or the action.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// It is a replica, and its agent reports that it does not follow the primary.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub detached: bool,
 }
 
 /// The state of a resource on one node.

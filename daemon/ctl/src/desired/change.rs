@@ -16,6 +16,7 @@ use ringbeat_admin::error::EditError;
 use ringbeat_admin::inspection::{self, Remark};
 use ringbeat_admin::outlook::{FINAL_DEMOTION, Outlook, removed_running};
 use ringbeat_admin::replacement;
+use ringbeat_admin::replicas::last_replica_warnings;
 use ringbeat_admin::span::Span;
 use ringbeat_admin::stored;
 use ringbeat_admin::view::ClusterView;
@@ -311,7 +312,16 @@ impl Change<'_> {
                 errors: errors.map(|error| printable(&error.line()).into_owned()).collect(),
             });
         }
+        // Before the commit, because writes may hang as soon as it takes effect.
+        let risks: Vec<String> =
+            status.iter().flat_map(|status| last_replica_warnings(&planned, status)).collect();
+        for risk in &risks {
+            self.cluster.output.warn(risk);
+        }
         if !check {
+            if !self.manner.yes && !risks.is_empty() {
+                removal::ask_to_continue(self.cluster.output, "")?;
+            }
             if !self.manner.yes && !former.is_trial() {
                 removal::confirm(self.cluster.output, &removed_running(&former, &desired, status.as_ref()))?;
             }

@@ -93,7 +93,12 @@ pub(super) fn confirm(output: Output, removed: &[String]) -> Result<(), Failure>
     if removed.len() > NAMED_MAX {
         names.push_str(&format!(" and {} more", removed.len() - NAMED_MAX));
     }
-    match output.ask(&format!("This removes running resources: {names}. Continue? [y/N] "))? {
+    ask_to_continue(output, &format!("This removes running resources: {names}. "))
+}
+
+/// Asks on a terminal, after `preface`.
+pub(super) fn ask_to_continue(output: Output, preface: &str) -> Result<(), Failure> {
+    match output.ask(&format!("{preface}Continue? [y/N] "))? {
         Some(answer) if !["y", "yes"].contains(&answer.to_ascii_lowercase().as_str()) => Err(Failure::Wish {
             what: "not confirmed; nothing was changed".to_owned(),
             help: "--check shows what the change would do, and --yes skips the question".to_owned(),

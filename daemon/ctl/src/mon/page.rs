@@ -116,6 +116,9 @@ impl Page {
             let tone = if problem.severity == HealthLevel::Critical { Tone::Bad } else { Tone::Warning };
             self.push([plain("  * "), (tone, problem.text.clone())]);
         }
+        for problem in snapshot.notices.iter().filter(|notice| notice.acknowledged) {
+            self.push([plain(format!("  - acknowledged: {}", problem.text))]);
+        }
         self.push([plain("Quorum:        "), words::quorum(snapshot)]);
         self.push([plain(format!("Coordinator:   {}", failover.coordinator.as_deref().unwrap_or("none")))]);
         if let (Some(version), Some(time_ms), Some(author)) =

@@ -2,6 +2,7 @@
 
 use ringbeat_admin::measure::{Hearing, LinkHearing, PeerHearing};
 use ringbeat_control::NodeSnapshot;
+use ringbeat_health::watch::LOSSY_PERMILLE;
 use unicode_width::UnicodeWidthStr as _;
 
 use super::draw::{fitted, short_time};
@@ -19,7 +20,6 @@ const LABEL_LEAST: usize = 11;
 /// A round trip is slow from this time on, if it is also so many times that of the quicker quarter of its kind.
 const SLOW_US: u32 = 1000;
 const SLOW_FACTOR: u32 = 8;
-const LOSSY_PERMILLE: u16 = 10;
 
 /// How one node hears another, the best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -52,6 +52,7 @@ pub(crate) fn cluster(nodes: u8, resources: usize) -> ClusterSnapshot {
         time_ms: 1_798_963_200_000,
         health: HealthLevel::Ok,
         problems: Vec::new(),
+        notices: Vec::new(),
         status: ringbeat_control::Status { addresses: Vec::new(), ..samples::status() },
         quorum: QuorumReport {
             quorate: true,

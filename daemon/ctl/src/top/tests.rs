@@ -64,8 +64,8 @@ fn a_lost_node_hides_no_other_fault() {
     (snapshot.nodes[19].state, snapshot.health) = (MemberState::Lost, HealthLevel::Warning);
     snapshot.problems.push(Problem {
         severity: HealthLevel::Warning,
-        code: String::new(),
         text: "node lost: n20".to_owned(),
+        ..Problem::default()
     });
     screen.model.matrix.remove("n20");
     for peer in screen

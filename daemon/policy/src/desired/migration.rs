@@ -61,6 +61,7 @@ impl Desired {
                 self.cluster.availability_first
             },
             gateways: self.cluster.gateways.clone(),
+            acknowledged: self.cluster.acknowledged.clone(),
             grace_period_ms: self.cluster.grace_period_ms,
             operation_timeout_ms: self.cluster.operation_timeout_ms,
             node_action_limit: self.cluster.node_action_limit,

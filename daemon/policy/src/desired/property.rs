@@ -40,6 +40,9 @@ pub struct Properties {
     /// It does so only while one of these answers a ping.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gateways: Vec<IpAddr>,
+    /// The warnings that an administrator has accepted, each as `KIND` or `KIND:NAME`. The planner does not read it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub acknowledged: Vec<String>,
 
     /// How long a node may be unreachable before it is fenced, or without quorum before it stops anything, in ms.
     /// The default is not written, so that builds without this key can read an unchanged configuration.
@@ -128,6 +131,7 @@ impl Default for Properties {
             placement_strategy: PlacementStrategy::Default,
             availability_first: None,
             gateways: Vec::new(),
+            acknowledged: Vec::new(),
             grace_period_ms: GRACE_PERIOD_MS,
             silenced: None,
             stonith_enabled: true,

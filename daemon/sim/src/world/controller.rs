@@ -220,6 +220,7 @@ impl World {
                     ));
                 }
             }
+            NodeOutput::Fault(event) => self.note(|| format!("{slot}: {event:?}")),
             NodeOutput::Notice(notice) => self.note(|| format!("{slot}: {}", notice.text)),
             NodeOutput::AttributeAnswer { id, result } => self.answer_tool(slot, id, result.is_ok()),
             // The simulated agents read the status itself, and the simulated machines have no files to check.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ringbeat_agents::sock_diag::tcp_connections;
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_mailbox::Mailbox;
 use tokio::time::sleep_until;
 
@@ -15,6 +16,7 @@ use super::group::{GroupEvent, ListGroup};
 use super::list::{ConnectionList, limit_for};
 use super::message::{Connection, ListUpdate, Operation};
 use super::tickle::{TickleSocket, lacks_local_route, timestamps};
+use crate::faults::FaultObserver;
 use crate::network::InterfaceTable;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::{Courtesy, thread_cpu_ns};
@@ -77,6 +79,7 @@ pub(super) struct ResetWorker {
     courtesy: Courtesy,
     activity: TcpActivity,
     warned_at: Option<Instant>,
+    listing: FaultObserver,
 }
 
 impl ResetWorker {
@@ -90,6 +93,7 @@ impl ResetWorker {
             activity: TcpActivity::default(),
             scan_at: Instant::now(),
             warned_at: None,
+            listing: FaultObserver::default(),
         }
     }
 
@@ -265,11 +269,7 @@ impl ResetWorker {
         }
         let cost = Duration::from_nanos(thread_cpu_ns() - cpu_before_ns);
         self.scan_at = now + SCAN_INTERVAL.max(cost * SCAN_COST_FACTOR);
-        if let Err(error) = &result
-            && may_warn(&mut self.warned_at)
-        {
-            tracing::warn!(%error, "cannot list TCP connections for reset_connections; load the kernel module tcp_diag");
-        }
+        self.listing.report(result.err().map(|error| Fault::new(FaultKind::ResetsFailing).with(error)));
     }
 
     fn tickle(&mut self, address: IpAddr, ifindex: u32, now: Instant) {

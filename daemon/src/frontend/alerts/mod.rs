@@ -12,11 +12,13 @@ use jiff::Timestamp;
 use ringbeat_agents::Script;
 use ringbeat_config::Config;
 use ringbeat_control::EventRecord;
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_policy::desired::{ALERTS_MAX, Alert};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{LocalSet, spawn_local};
 
 use self::environment::{Notification, notifications};
+use crate::faults::FaultObserver;
 
 /// Scripts of one alert that run at the same time.
 const RUNNING_MAX: usize = 16;
@@ -34,7 +36,7 @@ struct Job {
 struct AlertQueue {
     alert: Arc<Alert>,
     jobs: Option<mpsc::Sender<Job>>,
-    is_overflowing: bool,
+    overflow: FaultObserver,
 }
 
 /// The receiving end, on its way to the thread.
@@ -70,7 +72,11 @@ impl Alerts {
         self.queues.retain(|queue| alerts.contains(&queue.alert));
         for alert in alerts {
             if !self.queues.iter().any(|queue| *queue.alert == alert) {
-                self.queues.push(AlertQueue { alert: Arc::new(alert), jobs: None, is_overflowing: false });
+                self.queues.push(AlertQueue {
+                    alert: Arc::new(alert),
+                    jobs: None,
+                    overflow: FaultObserver::default(),
+                });
             }
         }
     }
@@ -84,10 +90,10 @@ impl Alerts {
             for queue in self.queues.iter_mut().filter(|it| it.alert.select.contains(&notification.class)) {
                 let job = Job { notification: Arc::clone(&notification), time, sequence: self.sequence };
                 let sent = queue.send(job, &mut self.thread);
-                let was_overflowing = std::mem::replace(&mut queue.is_overflowing, sent.is_err());
-                if let (Err(error), false) = (sent, was_overflowing) {
-                    tracing::warn!(alert = queue.alert.name, "alerts are being dropped: {error}");
-                }
+                let dropped = |error: io::Error| {
+                    Fault::new(FaultKind::AlertsDropped).about(&queue.alert.name).with(error)
+                };
+                queue.overflow.report(sent.err().map(dropped));
             }
         }
     }
@@ -129,12 +135,15 @@ fn start_thread() -> io::Result<mpsc::Sender<NewQueue>> {
 
 async fn serve(alert: Arc<Alert>, mut jobs: mpsc::Receiver<Job>) {
     let places = Arc::new(Semaphore::new(RUNNING_MAX));
+    // By recipient, so that one whose runs succeed does not hide another. They end with the alert.
+    let results: Vec<Arc<FaultObserver>> =
+        (0..alert.recipients.len().max(1)).map(|_| Arc::default()).collect();
     let recipients: Vec<Option<&str>> = match &alert.recipients[..] {
         [] => vec![None],
         recipients => recipients.iter().map(|recipient| Some(recipient.as_str())).collect(),
     };
     while let Some(job) = jobs.recv().await {
-        for recipient in &recipients {
+        for (recipient, result) in recipients.iter().zip(&results) {
             let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
             let script = Script {
                 path: alert.path.clone(),
@@ -144,11 +153,15 @@ async fn serve(alert: Arc<Alert>, mut jobs: mpsc::Receiver<Job>) {
                 group: None,
                 timeout: Duration::from_millis(alert.timeout_ms),
             };
-            let alert = Arc::clone(&alert);
+            let (alert, result) = (Arc::clone(&alert), Arc::clone(result));
             spawn_local(async move {
-                if let Err(error) = script.run().await {
+                let error = script.run().await.err();
+                if let Some(error) = &error {
                     tracing::warn!(alert = alert.name, path = alert.path, "the alert script failed: {error}");
                 }
+                result.report(
+                    error.map(|error| Fault::new(FaultKind::AlertFailing).about(&alert.name).with(error)),
+                );
                 drop(place);
             });
         }

@@ -11,9 +11,11 @@ use ringbeat_config::{Config, Datapath, Service};
 use ringbeat_control::Realtime;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::supervisor::crash_notice_ns;
+use ringbeat_health::{Fault, FaultKind};
 
 use super::{clear_addresses, leased, no_gated_services};
 use crate::address::AddressThread;
+use crate::faults;
 use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::{self, LoadError, Loaded, chain};
@@ -36,7 +38,6 @@ pub(super) struct PlaneSetup<'a> {
     pub(super) granted: &'a Arc<Mutex<Realtime>>,
     pub(super) actions: Option<&'a AddressThread>,
     pub(super) interfaces: &'a InterfaceTable,
-    pub(super) warnings: &'a mut Vec<String>,
 }
 
 /// The closed plane.
@@ -77,11 +78,7 @@ impl PlaneSetup<'_> {
         };
         support.note(Feature::Pins, pins.clone());
         if let Err(why) = &pins {
-            tracing::warn!("{why}");
-            self.warnings.push(format!(
-                "{why}; a daemon crash is detected only by timeout, and this node cannot hold floating \
-                     IPs"
-            ));
+            faults::raise(Fault::new(FaultKind::PinsUnavailable).with(why));
         }
         let (pins, is_new) = (pins.ok(), !has_promises && former.is_empty());
         let plane = if wanted != Datapath::Socket && support.has_heartbeats().is_ok() {
@@ -174,9 +171,7 @@ impl PlaneSetup<'_> {
         }
         let plane = self.sockets(None, &support)?;
         if !self.config.services().is_empty() {
-            self.warnings.push(
-                "the BPF gate is not available: this node votes, but cannot hold floating IPs".to_owned(),
-            );
+            faults::raise(Fault::new(FaultKind::GateUnavailable));
         }
         Ok(ChosenPlane { plane, pins: None, has_promises: false, support })
     }
@@ -184,10 +179,10 @@ impl PlaneSetup<'_> {
     fn sockets(&mut self, gates: Option<KernelGates>, support: &KernelSupport) -> Result<Plane, Refusal> {
         let is_wanted = self.config.cluster().datapath() == Datapath::Socket;
         let why = support.has_heartbeats().err().filter(|_| !is_wanted);
-        self.warnings
-            .extend(why.iter().map(|why| format!("heartbeats use plain sockets instead of BPF: {why}")));
-        self.warnings
-            .push("with plain sockets a daemon crash is detected by timeout, not at once".to_owned());
+        if let Some(why) = &why {
+            faults::raise(Fault::new(FaultKind::BpfUnavailable).with(why));
+        }
+        faults::raise(Fault::new(FaultKind::SocketDatapath));
         let chosen = if self.config.quorum().provisional {
             "the node list is not confirmed"
         } else {

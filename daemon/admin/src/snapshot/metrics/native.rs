@@ -2,8 +2,9 @@
 
 use ringbeat_control::{
     ClusterSnapshot, EdgeReport, EdgeState, HealthLevel, InstanceSnapshot, LinkReport, LinkState,
-    MemberState, ResourceSnapshot, RingState, TimeBuckets,
+    MemberState, Problem, ResourceSnapshot, RingState, TimeBuckets,
 };
+use ringbeat_health::FaultLevel;
 
 use super::{MetricFamily, SampleWriter, counter, gauge, histogram};
 use crate::outlook::named;
@@ -52,6 +53,22 @@ pub(super) const FAMILIES: &[MetricFamily] = &[
         |it, out| {
             let mut classes: Vec<(&str, HealthLevel)> =
                 it.problems.iter().map(|it| (it.code.as_str(), it.severity)).collect();
+            classes.sort_unstable();
+            classes.chunk_by(PartialEq::eq).for_each(|same| out.count(&[&same[0].0, &same[0].1], same.len()));
+        },
+    ),
+    gauge(
+        "ringbeat_fault",
+        &["kind", "level"],
+        "The same by their exact kinds, and with the levels notice and acknowledged.",
+        |it, out| {
+            let class = |it: &Problem| match it.severity {
+                _ if it.acknowledged => "acknowledged",
+                HealthLevel::Ok => FaultLevel::Notice.name(),
+                severity => severity.name(),
+            };
+            let all = it.problems.iter().chain(&it.notices);
+            let mut classes: Vec<(&str, &str)> = all.map(|it| (it.kind.as_str(), class(it))).collect();
             classes.sort_unstable();
             classes.chunk_by(PartialEq::eq).for_each(|same| out.count(&[&same[0].0, &same[0].1], same.len()));
         },

@@ -214,6 +214,11 @@ impl FloatingIps {
         })
     }
 
+    /// The addresses whose `hot_standby` has no effect on this node.
+    pub fn unsuited_for_standby(&self) -> impl Iterator<Item = IpAddr> {
+        self.resources.standby.unsuited()
+    }
+
     /// The address resources that another host uses, each with its MAC address.
     pub fn conflicts(&self, now_ns: u64) -> impl Iterator<Item = (IpAddr, [u8; 6])> {
         self.table.records.values().filter(|it| it.kind.is_resource()).filter_map(move |record| {

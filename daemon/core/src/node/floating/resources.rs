@@ -30,7 +30,7 @@ enum Progress {
 
 #[derive(Debug, Default)]
 pub(super) struct Resources {
-    standby: StandbySet,
+    pub(super) standby: StandbySet,
     /// The addresses of the cluster configuration; none until that is known.
     configured: Option<BTreeSet<IpAddr>>,
     has_thread_exited: bool,

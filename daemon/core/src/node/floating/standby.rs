@@ -17,7 +17,7 @@ pub(super) struct StandbySet {
     hot: Places,
     /// Those whose starts wait for the lease.
     staged: Places,
-    /// Those that were logged as unsuited for `hot_standby`.
+    /// Those that are unsuited for `hot_standby`.
     refused: Places,
 }
 
@@ -32,6 +32,10 @@ impl StandbySet {
 
     pub(super) fn set_staged(&mut self, addresses: Vec<(IpNet, String)>) {
         self.staged = places(addresses);
+    }
+
+    pub(super) fn unsuited(&self) -> impl Iterator<Item = IpAddr> {
+        self.refused.keys().map(|address| scope::plain(*address))
     }
 
     /// An address was started or stopped, so it waits no longer.
@@ -51,9 +55,6 @@ impl StandbySet {
                 })
         };
         let (mut all, refused): (Places, Places) = self.hot.clone().into_iter().partition(is_suited);
-        for address in refused.keys().filter(|address| !self.refused.contains_key(address)) {
-            tracing::warn!(address = %scope::plain(*address), "hot_standby has no effect here: the address is on lo, or the interface has no address of its own with the same subnet and prefix length");
-        }
         self.refused = refused;
         all.extend(self.staged.clone());
         all

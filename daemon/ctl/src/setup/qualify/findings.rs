@@ -7,12 +7,13 @@ use ringbeat_admin::ports::{IDLE_EXIT_MAX_US, PortFacts, ProbedPort};
 use ringbeat_admin::shell;
 use ringbeat_config::Config;
 use ringbeat_control::{DatapathHook, EdgeState, LinkReport, LinkState};
+use ringbeat_health::watch::LOSSY_PERMILLE;
 
 use super::{NodeSurvey, interfaces};
 
 /// A shallower idle state is lost in the other delays.
 const IDLE_EXIT_NOTABLE_US: u32 = 50;
-const LOSS_NOTABLE_PERCENT: f64 = 1.0;
+const LOSS_NOTABLE_PERCENT: f64 = LOSSY_PERMILLE as f64 / 10.0;
 const OR_TUNE: &str = "or set tune = true in the [[link]], which lasts over a reboot";
 
 pub(super) fn all(config: &Config, nodes: &[NodeSurvey]) -> Vec<Finding> {

@@ -11,6 +11,7 @@ mod advice;
 mod causes;
 mod forecasts;
 mod incidents;
+mod kinds;
 
 use std::sync::Arc;
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use ringbeat_adapters::client_networks;
-use ringbeat_adapters::link_watch::edge_state;
 use ringbeat_adapters::operations::store_state;
 use ringbeat_adapters::report::FailoverSample;
 use ringbeat_admin::doctor::{self, Finding, Health, NodeCheck};
@@ -16,6 +15,7 @@ use ringbeat_control::{
     InspectionReport, LeaseReport, LinkReport, LinkState, Mode, PeerReport, PeerStanding, Quantiles,
     QuorumNode, QuorumReport, Realtime, RingReport, RingState, StateReport, Stats, Status, Votes,
 };
+use ringbeat_health::watch::edge_state;
 
 use crate::world::plan::{MS, US};
 use crate::world::{World, store};
@@ -61,7 +61,7 @@ impl World {
                 });
             }
         }
-        findings.extend(doctor::node_findings(&self.node_check(slot), Some(others)));
+        findings.extend(doctor::node_findings(&self.node_check(slot), Some(others), &findings));
         findings.extend(doctor::readiness_findings(&snapshot));
         findings
     }
@@ -91,20 +91,7 @@ impl World {
     }
 
     fn node_check(&self, slot: u8) -> NodeCheck {
-        let links: Vec<LinkReport> = self.link_reports(slot);
-        let observer = &self.statements.observers[usize::from(slot)];
-        let events: Vec<EventRecord> = observer.log[observer.first_event..]
-            .iter()
-            .filter(|record| record.link.is_some())
-            .cloned()
-            .collect();
-        NodeCheck::new(
-            self.daemon_status(slot),
-            [links.clone(), links],
-            Stats::default(),
-            events,
-            (self.wall_ns() / MS).cast_signed(),
-        )
+        NodeCheck::new(self.daemon_status(slot), self.link_reports(slot), Stats::default())
     }
 
     fn snapshot(&mut self, slot: u8) -> ClusterSnapshot {
@@ -130,6 +117,9 @@ impl World {
                     |peer| format!("n{peer}"),
                 ),
                 operations,
+                view_faults: Vec::from_iter(
+                    self.statements.observers[usize::from(slot)].stalls.fault(self.local_ns(slot)),
+                ),
             },
             store: StateReport {
                 standing: store_state(node.replica().standing()),
@@ -146,7 +136,6 @@ impl World {
         snapshot::build(inputs, &mut self.statements.observers[usize::from(slot)].readiness)
     }
 
-    /// It lacks most of the main loop's warnings, which could only turn an OK into a warning.
     fn daemon_status(&self, slot: u8) -> Status {
         let node = &self.nodes[usize::from(slot)];
         let view = node.membership().installed().view;
@@ -176,9 +165,7 @@ impl World {
             lease: LeaseReport::default(),
             addresses: Vec::new(),
             ring: RingReport { state: RingState::of(node.ring().state()), ..RingReport::default() },
-            warnings: Vec::from_iter(
-                self.statements.observers[usize::from(slot)].stalls.warning(self.local_ns(slot)),
-            ),
+            warnings: Vec::new(),
             pins: None,
             adopted: None,
         }

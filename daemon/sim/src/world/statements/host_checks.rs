@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringbeat_adapters::disk_watch::{REPORT_INTERVAL_NS, WRITE_INTERVAL_NS};
 use ringbeat_adapters::health::Obstacles;
 use ringbeat_adapters::node::NodeInput;
-use ringbeat_adapters::ring_port_watch::PortAnswers;
 use ringbeat_agents::{Code, Exit, Report};
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_core::failover::Key;
+use ringbeat_health::Observer;
+use ringbeat_health::watch::PortAnswers;
+use ringbeat_health::watch::{LinkPort, REPORT_INTERVAL_NS, WRITE_INTERVAL_NS};
 use ringbeat_policy::desired::Kind;
 
 use super::defects::Defect;
@@ -30,6 +31,7 @@ pub(super) struct HostChecks {
     portless_rounds: u32,
     /// The answers to the last probes of the ring's ports.
     port_answers: Option<PortAnswers>,
+    link_faults: Vec<ringbeat_health::Fault>,
 }
 
 impl World {
@@ -39,9 +41,12 @@ impl World {
         let observer = &mut self.statements.observers[usize::from(slot)];
         let supervisor = &self.nodes[usize::from(slot)].daemon.supervisor;
         observer.stalls.note_round(local_ns);
-        let network =
-            observer.links.poll(supervisor, 0..self.plan.links, &self.statements.names, Vec::new(), local_ns);
-        let mut reports: Vec<Obstacles> = Vec::from_iter(network.map(Obstacles::Network));
+        let ports = (0..self.plan.links).map(|link| LinkPort { link, interface: "hb", error: None });
+        let faults = observer.links.faults(supervisor, ports, |slot| format!("n{slot}"), local_ns);
+        let mut reports: Vec<Obstacles> = Vec::new();
+        if std::mem::replace(&mut observer.checks.link_faults, faults.clone()) != faults {
+            reports.push(Obstacles::Faults(Observer::Links, faults));
+        }
         if self.now_ns >= observer.checks.check_at_ns {
             observer.checks.check_at_ns = self.now_ns + REPORT_INTERVAL_NS;
             reports.push(Obstacles::Resources(self.start_obstacles(slot)));

@@ -9,9 +9,7 @@ mod host_checks;
 use std::collections::BTreeMap;
 
 use ringbeat_adapters::events::{EventNames, config_change};
-use ringbeat_adapters::link_watch::LinkWatch;
 use ringbeat_adapters::node::NodeOutput;
-use ringbeat_adapters::stall_watch::StallWatch;
 use ringbeat_admin::event_log;
 use ringbeat_admin::readiness::ReadinessCache;
 use ringbeat_admin::snapshot::EventCounter;
@@ -19,6 +17,8 @@ use ringbeat_cluster::membership::{self, choice::bits};
 use ringbeat_cluster::state::Entry;
 use ringbeat_control::{Event, EventRecord};
 use ringbeat_core::node::supervisor::Output;
+use ringbeat_health::watch::LinkWatch;
+use ringbeat_health::watch::StallWatch;
 use ringbeat_policy::desired::Desired;
 
 use self::defects::Defect;
@@ -51,8 +51,6 @@ pub(crate) struct Statements {
 struct NodeObserver {
     /// It outlives the daemon.
     log: Vec<EventRecord>,
-    /// The present daemon's first event.
-    first_event: usize,
     counter: EventCounter,
     links: LinkWatch,
     stalls: StallWatch,
@@ -124,12 +122,7 @@ impl World {
     pub(super) fn record_start(&mut self, slot: u8, graceful: bool) {
         let Some(observer) = self.statements.observers.get_mut(usize::from(slot)) else { return };
         let log: Vec<EventRecord> = std::mem::take(&mut observer.log);
-        *observer = NodeObserver {
-            first_event: log.len(),
-            log,
-            readiness: ReadinessCache::unlimited(),
-            ..NodeObserver::default()
-        };
+        *observer = NodeObserver { log, readiness: ReadinessCache::unlimited(), ..NodeObserver::default() };
         self.record_own(slot, Event::DaemonStarted { version: "0.0.0".to_owned(), graceful });
     }
 
@@ -175,6 +168,7 @@ impl World {
             NodeOutput::Told { told, exit_code } => {
                 names.of_failover(told.clone(), *exit_code, self.local_ns(slot))
             }
+            NodeOutput::Fault(event) => Some(names.record(Some(slot), event.clone(), self.local_ns(slot))),
             NodeOutput::Notice(notice) => Some(names.of_script(notice.clone(), self.local_ns(slot))),
             NodeOutput::Event { event, resource, stamp_ns } => Some(EventRecord {
                 resource: Some(resource.clone()),

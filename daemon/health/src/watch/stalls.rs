@@ -2,7 +2,9 @@
 //!
 //! A command that has waited at the socket meanwhile is answered before the peers are heard, from the state before the stall.
 
-const SECOND_NS: u64 = 1_000_000_000;
+use super::SECOND_NS;
+use crate::{Fault, FaultKind};
+
 /// After a shorter stall, the state is as recent as `mon` promises.
 const STALL_MIN_NS: u64 = 3 * SECOND_NS;
 /// By then the daemon has compared its view with those of its peers.
@@ -25,10 +27,9 @@ impl StallWatch {
     }
 
     /// For the daemon's status, while that may be outdated.
-    pub fn warning(&self, now_ns: u64) -> Option<String> {
+    pub fn fault(&self, now_ns: u64) -> Option<Fault> {
         let is_outdated: bool = self.is_round_overdue(now_ns) || now_ns < self.outdated_until_ns;
-        is_outdated
-            .then(|| "this daemon has just stalled, and its answer may be outdated; ask again".to_owned())
+        is_outdated.then(|| Fault::new(FaultKind::AnswerOutdated))
     }
 
     fn is_round_overdue(&self, now_ns: u64) -> bool {
@@ -47,9 +48,9 @@ mod tests {
             [(9000, false), (11_000, false), (15_000, true), (15_400, true), (15_500, false)]
         {
             let now_ns = at_ms * 1_000_000;
-            assert_eq!(watch.warning(now_ns).is_some(), warns, "before the round at {at_ms}");
+            assert_eq!(watch.fault(now_ns).is_some(), warns, "before the round at {at_ms}");
             watch.note_round(now_ns);
-            assert_eq!(watch.warning(now_ns).is_some(), warns, "after the round at {at_ms}");
+            assert_eq!(watch.fault(now_ns).is_some(), warns, "after the round at {at_ms}");
         }
     }
 }

@@ -6,13 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_admin::readiness::NetworkFaults;
 use ringbeat_cluster::detector::PeerState;
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_core::node::supervisor::Supervisor;
 
-use crate::events::EventNames;
+use crate::{Fault, FaultKind};
 
 const INTERVAL_NS: u64 = 1_000_000_000;
 /// After so many rounds in a row without an answer, a port counts as blocked.
@@ -67,14 +66,17 @@ impl RingPortWatch {
         }
     }
 
-    pub(crate) fn report(&self, names: &EventNames, faults: &mut NetworkFaults) {
+    pub(super) fn faults(&self, name: impl Fn(u8) -> String) -> Vec<Fault> {
+        let mut faults: Vec<Fault> = Vec::new();
         for ((slot, link), _) in self.misses.iter().filter(|(_, misses)| **misses >= MISSES) {
-            faults.ring_blocked.insert((*link, names.name_of(*slot)));
+            faults.push(Fault::new(FaultKind::RingPortBlocked).on_link(*link).about(name(*slot)));
             let mut paths = self.misses.range((*slot, 0)..=(*slot, u8::MAX));
-            if paths.all(|(_, misses)| *misses >= MISSES) {
-                faults.ring_unreachable.insert(names.name_of(*slot));
+            let whole: Fault = Fault::new(FaultKind::RingPathBlocked).about(name(*slot));
+            if paths.all(|(_, misses)| *misses >= MISSES) && !faults.contains(&whole) {
+                faults.push(whole);
             }
         }
+        faults
     }
 }
 
