@@ -6,7 +6,7 @@ use crate::{
     ALL, Ctx, Test,
     support::{
         commands::{command, prints, shell},
-        expect::wait,
+        expect::{wait, wait_for},
         resources::LONG,
         sample_service::{WEB, web_on_n1},
         store::FOLDER,
@@ -111,8 +111,14 @@ fn state_disk(ctx: &mut Ctx) -> Result<()> {
     shell(&n2, &format!("mount --bind -o ro {FOLDER} {FOLDER}"))?;
     // Opening it blocks, as on a disk that hangs.
     shell(&n3, &format!("mkfifo {FOLDER}/write-test"))?;
-    let found = [("n1", "is full"), ("n2", "is read-only"), ("n3", "hangs")]
-        .map(|(node, fault)| format!("state disk: bad: on {node}: {FOLDER} {fault}"));
-    ensure!(prints(&n1, "doctor", &found.each_ref().map(String::as_str))? == 1, "doctor succeeds");
+    // The next test write is due within 10 s, and counts as hung after another 8 s.
+    let found = [
+        "state disk: bad: ",
+        "n2 (Read-only file system",
+        "n3 (a write hangs)",
+        &format!("disk full: n1 ({FOLDER})"),
+    ];
+    wait_for(LONG / 3, "the hung disk is found", || Ok(command(&n1, &["doctor"])?.1.contains(found[2])))?;
+    ensure!(prints(&n1, "doctor", &found)? == 1, "doctor succeeds");
     lab.down()
 }

@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use ringbeat_control::{
-    Client, EdgeReport, EdgeState, EventRecord, LinkReport, PeerReport, PeerStanding, Status,
+    Client, EdgeReport, EdgeState, Event, EventRecord, LinkReport, PeerReport, PeerStanding, Status,
 };
 use ringbeat_lab::{
     Lab, LabSpec, Node,
@@ -160,6 +160,11 @@ pub(crate) fn is_of_views(kind: &str) -> bool {
         || about.iter().any(|about| kind.starts_with(about))
 }
 
+/// Such a fault repeats the detector's events, which the caller judges.
+fn is_of_link_fault(event: &EventRecord) -> bool {
+    matches!(&event.details, Event::FaultBegan { fault, .. } | Event::FaultEnded { fault, .. } if fault.starts_with("link_"))
+}
+
 /// The other nodes, as the node's daemon sees them.
 fn others(node: &Node<'_>) -> Result<Vec<PeerReport>> {
     Ok(client(node)?.peers()?.into_iter().filter(|peer| !peer.own).collect())
@@ -213,7 +218,7 @@ impl Ear {
             let name = name(event);
             if let Some(at) = left.iter().position(|wanted| *wanted == name) {
                 left.swap_remove(at);
-            } else if !self.is_passing(event) && !is_of_views(&event.kind) {
+            } else if !self.is_passing(event) && !is_of_views(&event.kind) && !is_of_link_fault(event) {
                 ensure!(allowed.contains(&name.as_str()), "{} told {name:?}, too: {}", self.node, self.all());
             }
         }
