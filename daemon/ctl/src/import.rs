@@ -162,9 +162,13 @@ fn convert_pacemaker(files: &[InputFile], options: &CibOptions) -> Result<Import
     if let Some(conf) = conf {
         let host = conf.local_host(hostname().as_deref()).with_previous_nodes();
         let nodes = cib.as_ref().map_or(&[][..], |cib| &cib.nodes);
-        let (conversion, unlisted) = conf.import(host, nodes, &SystemResolver::default())?;
+        let (mut conversion, unlisted) = conf.import(host, nodes, &SystemResolver::default())?;
         if let Some(cib) = &mut cib {
             cib.open.extend(unlisted);
+            // Ringbeat is to run the CIB's resources itself.
+            let lines =
+                conversion.text.split_inclusive('\n').filter(|line| !line.starts_with("start_pacemaker = "));
+            conversion.text = lines.collect();
         }
         (all.node, all.notes, all.open) = (Some(conversion.text), conversion.notes, conversion.open);
     }

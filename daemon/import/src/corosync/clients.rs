@@ -36,7 +36,7 @@ pub(super) fn write(
             out.strings(ours, &names, None);
         }
     }
-    if starts_pacemaker(reader)? {
+    if starts_pacemaker(reader, is_for_daemon)? {
         out.value("start_pacemaker", true, None);
     }
     let mut cmap = cmap(reader);
@@ -56,13 +56,20 @@ pub(super) fn write(
     Ok(())
 }
 
-fn starts_pacemaker(reader: &Reader<'_>) -> Result<bool, ImportError> {
+fn starts_pacemaker(reader: &Reader<'_>, is_for_daemon: bool) -> Result<bool, ImportError> {
     let mut starts = false;
     for section in reader.sections("service") {
         let version = reader.get_in(section, "ver");
         let is_started = version.map_or(Ok(0), |entry| entry.number(0..=u32::MAX))? == 0;
         match reader.get_in(section, "name") {
-            Some(name) if name.value == "pacemaker" => starts |= is_started,
+            Some(name) if name.value == "pacemaker" => {
+                starts |= is_started;
+                // Corosync 3 ignores the block, so it may be a leftover.
+                if is_started && !is_for_daemon {
+                    let text = "unless a CIB is imported too, ringbeatd starts Pacemaker; remove `start_pacemaker` if systemd does";
+                    reader.note(name, text);
+                }
+            }
             Some(name) => reader.note(
                 name,
                 format!(

@@ -62,10 +62,14 @@ pub(super) fn write_ring(
     out.table("[ring]", None);
     let mode = match reader.get("totem.link_mode") {
         Some(entry) => Some((entry.word(&["passive", "active", "rr"])?, entry)),
-        None => reader
-            .get("totem.rrp_mode")
-            .map(|it| Ok((it.word(&["none", "passive", "active"])?, it)))
-            .transpose()?,
+        // Corosync 3 takes any word there.
+        None => reader.get("totem.rrp_mode").and_then(|entry| {
+            let word = entry.word(&["none", "passive", "active"]).ok();
+            if word.is_none() {
+                reader.note(entry, format!("{:?} is no mode, so the default applies: passive", entry.value));
+            }
+            word.map(|word| (word, entry))
+        }),
     };
     // `rrp_mode: none` goes with a single ring, where the modes do not differ.
     let (word, at) = mode.filter(|(word, _)| *word != "none").map(|(word, entry)| (word, &entry.at)).unzip();

@@ -71,7 +71,7 @@ pub(super) fn read<'a>(files: &'a [InputFile], draft: &mut Draft) -> Result<Sett
                     let message = format!(
                         "`{keyword}` is on, so Pacemaker runs the resources and haresources is unused"
                     );
-                    let help = "import the output of `cibadmin --query`, and create the cluster with `ringbeat setup`";
+                    let help = "import the output of `cibadmin --query`, and create the cluster with `ringbeat cluster setup`";
                     return Err(at.error("import.unsupported", message, help));
                 }
                 "crm" | "pacemaker" => {}
