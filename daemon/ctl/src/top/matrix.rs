@@ -13,6 +13,8 @@ use crate::terminal::Row;
 
 /// A cell with a word or a time.
 const WIDE_CELL: usize = 7;
+/// One with a shorter word, which lets three links of three nodes fit 80 columns.
+const NARROW_CELL: usize = 6;
 const NAME_MAX: usize = 16;
 const STATE_MAX: usize = 22;
 /// A name and a state have at least so many columns together.
@@ -66,6 +68,15 @@ impl Cell {
             Grade::Missed => "M",
             Grade::OneWay => "<",
             Grade::Down => "X",
+        }
+    }
+
+    fn short_word(self) -> String {
+        match self.grade {
+            Grade::Slow => "slow".to_owned(),
+            Grade::Tight => "tight".to_owned(),
+            Grade::Missed => "late".to_owned(),
+            _ => self.word(),
         }
     }
 
@@ -186,6 +197,8 @@ impl<'a> Matrix<'a> {
 enum Form {
     /// A block of words for each link.
     Words,
+    /// The same with shorter words, and the name of the link above its block.
+    ShortWords,
     /// A block of symbols for each link.
     Symbols,
     /// One block, with the worst symbol of all links.
@@ -201,12 +214,14 @@ pub(super) fn pane(model: &TopModel, width: usize) -> PaneContent {
     let titles: Vec<String> = matrix.links.iter().map(|id| format!("{}:", model.link_name(*id))).collect();
     let cells_width = |form: Form| match form {
         Form::Words => titles.iter().map(|title| title.width() + 2 + count * WIDE_CELL).sum(),
+        Form::ShortWords => matrix.links.len() * (1 + count * NARROW_CELL),
         Form::Symbols => 3 + matrix.links.len() * (count + 1),
         Form::Worst => 3 + count + 1,
     };
     let label: usize = names + 1 + states;
     let fits = |form: &Form| 1 + label.min(2 * LABEL_LEAST) + cells_width(*form) <= width;
-    let form: Form = [Form::Words, Form::Symbols].into_iter().find(fits).unwrap_or(Form::Worst);
+    let form: Form =
+        [Form::Words, Form::ShortWords, Form::Symbols].into_iter().find(fits).unwrap_or(Form::Worst);
     let label: usize = label.min(width.saturating_sub(1 + cells_width(form)).max(LABEL_LEAST));
     // A state needs four letters to be told from the others.
     let names: usize = names.min(label.saturating_sub(states.min(4) + 1));
@@ -214,8 +229,11 @@ pub(super) fn pane(model: &TopModel, width: usize) -> PaneContent {
     let entry = |(position, node): (usize, &NodeSnapshot)| {
         let (tone, text) = state(node);
         let room: usize = label - names - 1;
-        let mut row: Row =
-            Row::of(if form == Form::Words { String::new() } else { format!("{:>2} ", node.id) });
+        let mut row: Row = Row::of(if matches!(form, Form::Words | Form::ShortWords) {
+            String::new()
+        } else {
+            format!("{:>2} ", node.id)
+        });
         row = row.plain(fitted(&node.name, names) + " ").toned(tone, format!("{text:room$.room$}"));
         Entry {
             key: node.name.clone(),
@@ -230,7 +248,7 @@ pub(super) fn pane(model: &TopModel, width: usize) -> PaneContent {
         Form::Worst if matrix.links.len() > 1 => {
             "Nodes, and whom each hears: the worst of all links".to_owned()
         }
-        Form::Words => "Nodes, and whom each hears".to_owned(),
+        Form::Words | Form::ShortWords => "Nodes, and whom each hears".to_owned(),
         _ => format!("Nodes, and whom each hears on {shown}"),
     };
     PaneContent {
@@ -277,14 +295,12 @@ fn cells(matrix: &Matrix<'_>, form: Form, titles: &[String], listener: usize) ->
     for (block, title) in blocks.into_iter().zip(titles) {
         row = row.plain(if form == Form::Words { " ".repeat(title.width() + 2) } else { "|".to_owned() });
         for cell in block {
-            row = row.toned(
-                cell.tone(),
-                if form == Form::Words {
-                    format!("{:>WIDE_CELL$}", cell.word())
-                } else {
-                    cell.symbol().to_owned()
-                },
-            );
+            let text: String = match form {
+                Form::Words => format!("{:>WIDE_CELL$}", cell.word()),
+                Form::ShortWords => format!("{:>width$} ", cell.short_word(), width = NARROW_CELL - 1),
+                Form::Symbols | Form::Worst => cell.symbol().to_owned(),
+            };
+            row = row.toned(cell.tone(), text);
         }
     }
     row
@@ -302,6 +318,16 @@ fn head(matrix: &Matrix<'_>, form: Form, titles: &[String], label: usize) -> Vec
             Row::of(" ".repeat(label))
                 .plain(titles.iter().map(|title| format!("  {title}{names}")).collect::<String>()),
         ];
+    }
+    if form == Form::ShortWords {
+        let name = |node: &NodeSnapshot| {
+            format!("{:>NARROW_CELL$}", format!("{} ", fitted(&node.name, NARROW_CELL - 1).trim_end()))
+        };
+        let names: String = matrix.nodes.iter().map(name).collect();
+        let links: String = titles.iter().map(|title| format!("|{}", fitted(title, names.width()))).collect();
+        return [links, format!("|{names}").repeat(titles.len())]
+            .map(|line| Row::of(" ".repeat(label)).plain(line))
+            .into();
     }
     let blocks: usize = if form == Form::Worst { 1 } else { titles.len() };
     let line = |first: &str, digit: fn(u8) -> String| {

@@ -49,6 +49,21 @@ fn take_job(screen: &mut TopScreen) -> Option<String> {
 }
 
 #[test]
+fn three_links_of_three_nodes_need_no_legend() {
+    let mut screen = screen(3, 80, true);
+    let links = &mut screen.model.cluster.snapshot.links;
+    links.push(ringbeat_control::LinkReport {
+        id: 2,
+        interface: "enp129s0f1".to_owned(),
+        ..links[0].clone()
+    });
+    for links in screen.model.matrix.values_mut() {
+        links.push(ringbeat_admin::measure::LinkHearing { link: 2, ..links[0].clone() });
+    }
+    assert_golden("top_3_links.txt", &capture(&mut screen, 80, 24));
+}
+
+#[test]
 fn golden() {
     assert_golden("top_3.txt", &capture(&mut screen(3, 80, true), 80, 24));
     assert_golden("top_3_wide.txt", &capture(&mut screen(3, 132, true), 132, 30));
