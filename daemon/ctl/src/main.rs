@@ -10,6 +10,8 @@
 #![forbid(unsafe_code)]
 
 mod advice;
+#[cfg(test)]
+mod advised_commands;
 mod agent;
 mod arguments;
 mod attribute;
