@@ -9,11 +9,13 @@ use ringbeat_cluster::state::Change;
 use ringbeat_cluster::told::{Told, ToldKind, UpCause};
 use ringbeat_common::view::View;
 use ringbeat_control::{
-    Event, EventRecord, Evidence, LinkUpCause, ScriptEvent, ViewReport, incarnation_text,
+    ActionMotive, Event, EventRecord, Evidence, LinkUpCause, ScriptEvent, SilenceMark, ViewReport,
+    incarnation_text,
 };
 use ringbeat_core::failover::{self, Key};
 use ringbeat_core::node::supervisor::ViewEvent;
-use ringbeat_policy::desired::{Desired, Notes};
+use ringbeat_policy::Motive;
+use ringbeat_policy::desired::{Desired, Notes, OperationPhase, StoredOperation};
 
 use crate::scripts::ScriptNotice;
 
@@ -59,12 +61,13 @@ impl EventNames {
     /// The record of a check, a script or a trial.
     pub fn of_script(
         &self,
-        ScriptNotice { event, slot, resource, text }: ScriptNotice,
+        ScriptNotice { event, slot, resource, check, text }: ScriptNotice,
         stamp_ns: u64,
     ) -> EventRecord {
         EventRecord {
             kind: event.kind().name.to_owned(),
             resource,
+            check,
             text: Some(text),
             ..self.record(Some(slot), Event::Unknown, stamp_ns)
         }
@@ -99,8 +102,9 @@ impl EventNames {
                     ..self.record(None, Event::ResourceNowhere { reason }, stamp_ns)
                 });
             }
-            failover::Told::Ordered { slot, task, key, target, reason } => {
-                (slot, key, Event::Ordered { action: task.to_string(), target: node(target), reason })
+            failover::Told::Ordered { slot, task, key, target, reason, motive } => {
+                let motive: Option<ActionMotive> = motive.map(action_motive);
+                (slot, key, Event::Ordered { action: task.to_string(), target: node(target), reason, motive })
             }
             failover::Told::Started { slot, key, from } => {
                 (slot, Some(key), Event::ResourceStarted { from: node(from) })
@@ -228,5 +232,27 @@ pub fn config_change(
         version,
         author: change.author.clone(),
         reason: change.reason.clone(),
+        silence: before.and_then(|before| silence_mark(before, after)),
     })
+}
+
+fn silence_mark(before: &Desired, after: &Desired) -> Option<SilenceMark> {
+    let is_new = |it: &&StoredOperation| {
+        before.notes.operations.iter().all(|old| (old.id, old.phase) != (it.id, it.phase))
+    };
+    let mut changed = after.notes.operations.iter().filter(|it| it.is_silence()).filter(is_new);
+    let begin =
+        changed.clone().find(|it| it.is_silencing()).and_then(|it| it.node.clone()).map(SilenceMark::Begin);
+    begin.or_else(|| changed.any(|it| it.phase != OperationPhase::Requested).then_some(SilenceMark::End))
+}
+
+fn action_motive(motive: Motive) -> ActionMotive {
+    match motive {
+        Motive::Shutdown => ActionMotive::Shutdown,
+        Motive::Standby => ActionMotive::Standby,
+        Motive::Stopped => ActionMotive::Stopped,
+        Motive::Location(name) => ActionMotive::Location(name),
+        Motive::Check(name) => ActionMotive::Check(name),
+        Motive::Other => ActionMotive::Other,
+    }
 }

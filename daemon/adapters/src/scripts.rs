@@ -16,6 +16,8 @@ pub struct ScriptNotice {
     pub slot: u8,
     /// The resource of a notify script.
     pub resource: Option<String>,
+    /// The track or ping check.
+    pub check: Option<String>,
     /// The sentence.
     pub text: String,
 }
@@ -33,7 +35,7 @@ pub fn notify_notice(
         Err(error) => (ScriptEvent::NotifyFailed, format!("failed on {node}: {}", cut(&error))),
     };
     let text = format!("the notify script {script} of {resource} {outcome}");
-    ScriptNotice { event, slot, resource: Some(resource), text }
+    ScriptNotice { event, slot, resource: Some(resource), check: None, text }
 }
 
 /// The changes between two reports of a node's tracks. A track without a result has no entry, and a failing one has its error.
@@ -50,7 +52,7 @@ pub(crate) fn track_notices(
             (true, None) => (ScriptEvent::TrackPassed, format!("track {track} passes on {node} again")),
             _ => return None,
         };
-        Some(ScriptNotice { event, slot, resource: None, text })
+        Some(ScriptNotice { event, slot, resource: None, check: Some(track.clone()), text })
     });
     notices.collect()
 }
@@ -62,10 +64,19 @@ pub(crate) fn ping_notices(
     after: &BTreeSet<String>,
 ) -> Vec<ScriptNotice> {
     let failed = after.difference(before).map(|name| {
-        (ScriptEvent::PingFailed, format!("ping check {name} fails on {node}: no address answers"))
+        (ScriptEvent::PingFailed, name, format!("ping check {name} fails on {node}: no address answers"))
     });
     let passed = before
         .difference(after)
-        .map(|name| (ScriptEvent::PingPassed, format!("ping check {name} no longer fails on {node}")));
-    failed.chain(passed).map(|(event, text)| ScriptNotice { event, slot, resource: None, text }).collect()
+        .map(|name| (ScriptEvent::PingPassed, name, format!("ping check {name} no longer fails on {node}")));
+    failed
+        .chain(passed)
+        .map(|(event, name, text)| ScriptNotice {
+            event,
+            slot,
+            resource: None,
+            check: Some(name.clone()),
+            text,
+        })
+        .collect()
 }

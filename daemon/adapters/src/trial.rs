@@ -76,7 +76,13 @@ impl TrialWatch {
         };
         let events = shadow.update(desired, &facts, status, now_ns / 1_000_000).into_iter();
         events
-            .map(|(event, text)| ScriptNotice { event, slot: controller.nodes().own, resource: None, text })
+            .map(|(event, text)| ScriptNotice {
+                event,
+                slot: controller.nodes().own,
+                resource: None,
+                check: None,
+                text,
+            })
             .collect()
     }
 }

@@ -32,7 +32,7 @@ pub mod text;
 pub mod values;
 
 pub use client::{Client, ClientError, Follow, PATIENCE};
-pub use event::{Event, EventKind, LinkUpCause, Message, ScriptEvent, Severity};
+pub use event::{ActionMotive, Event, EventKind, LinkUpCause, Message, ScriptEvent, Severity, SilenceMark};
 pub use framing::{RequestLines, encode, parse_request};
 pub use request::Request;
 pub use response::{ErrorReply, Response, code};

@@ -74,6 +74,7 @@ fn serve_framed(mut stream: UnixStream, answer: impl Fn(Request) -> Response<Sta
 
 fn event(seq: u64) -> EventRecord {
     EventRecord {
+        check: None,
         seq,
         stamp_ns: 10 * seq,
         told_ns: 10 * seq + 1,

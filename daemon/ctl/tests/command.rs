@@ -40,6 +40,7 @@ fn daemon(socket: &Path, serve: impl FnOnce(Request, UnixStream) + Send + 'stati
 
 fn event(seq: u64) -> EventRecord {
     EventRecord {
+        check: None,
         seq,
         stamp_ns: 5_000_000,
         told_ns: 5_312_000,

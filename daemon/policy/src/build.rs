@@ -19,7 +19,7 @@ use crate::mutation::Mutation;
 /// A stop that fails, and is not to fence its node, is tried until the resource has failed so often there.
 const STOPS_MAX: u32 = 3;
 const ACTIVE_TWICE: &str = "it is active on multiple nodes, and multiple_active is block";
-const IN_STANDBY: &str = "is in standby";
+pub(super) const IN_STANDBY: &str = "is in standby";
 
 impl<'a> Board<'a> {
     /// The migrations of `stranded` are not gone on with.

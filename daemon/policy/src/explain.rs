@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
+use super::build::IN_STANDBY;
 use super::course::Course;
 use super::desired::NODE_ADDRESSES_MAX;
 use super::desired::{PlacementStrategy, Role};
-use super::plan::named;
+use super::plan::{Motive, named};
 use super::score::Score;
 
 /// Somebody wants it to run nowhere.
@@ -102,21 +103,24 @@ impl Board<'_> {
     }
 
     /// Why something is done to a unit.
-    pub(super) fn why_text(&self, unit: UnitId, course: &Course) -> String {
+    pub(super) fn why(&self, unit: UnitId, course: &Course) -> (String, Motive) {
         let found = &self.units[unit];
-        let reason = self.reason_text(unit, self.reason_of(unit, course));
-        let Some(host) = course.host else { return reason };
-        match found.active[..] {
+        let placed: Reason = self.reason_of(unit, course);
+        let reason = self.reason_text(unit, placed);
+        let Some(host) = course.host else {
+            let is_stopped = matches!(placed, Reason::TargetRole | Reason::AllStopped);
+            return (reason, if is_stopped { Motive::Stopped } else { Motive::Other });
+        };
+        let text = match found.active[..] {
             [] => reason,
             [from] if from != host => {
-                let (source, at) = (self.hosts[from].name, source_state(self, from));
-                let place = self.hosts[host].name;
-                if at.is_empty() {
-                    let reason = self.move_cause(unit, course, (from, host)).unwrap_or(reason);
-                    format!("from {source} to {place}: {reason}")
-                } else {
-                    format!("{source} {at}")
+                let (source, (at, motive)) = (self.hosts[from].name, source_state(self, from));
+                if !at.is_empty() {
+                    return (format!("{source} {at}"), motive);
                 }
+                let (reason, motive) =
+                    self.move_cause(unit, course, (from, host)).unwrap_or((reason, Motive::Other));
+                return (format!("from {source} to {}: {reason}", self.hosts[host].name), motive);
             }
             [_, _, ..] => "it is active on multiple nodes".to_string(),
             _ => match (found.role, course.role) {
@@ -127,28 +131,36 @@ impl Board<'_> {
                 }
                 _ => reason,
             },
-        }
+        };
+        (text, Motive::Other)
     }
 
     /// What counts most for the destination of a move and against its source. The unit's [`Reason`] says only how the
     /// destination was chosen among the remaining hosts.
-    fn move_cause(&self, unit: UnitId, course: &Course, (from, to): (HostId, HostId)) -> Option<String> {
+    fn move_cause(
+        &self,
+        unit: UnitId,
+        course: &Course,
+        (from, to): (HostId, HostId),
+    ) -> Option<(String, Motive)> {
         let found = &self.units[unit];
         let is_by_score = matches!(self.reason_of(unit, course), Reason::Best | Reason::Only | Reason::Even);
         if !is_by_score || found.scores[from] >= found.scores[to] {
             return None;
         }
-        let check: Option<String> = self.failing_check(unit, from, to);
+        let check: Option<Cause> = self.failing_check(unit, from, to);
         let mut gains: Vec<(Cause, i64)> = Vec::new();
         for entry in &found.ledger {
             let gain = match entry.host {
                 // A ban outweighs any preference.
                 Some(host) if host == from && entry.score.is_never() => {
-                    let cause: String = match (entry.cause, check) {
+                    let cause: Cause = match (entry.cause, check) {
                         (Cause::Follows(_) | Cause::Leads(_), Some(check)) => check,
-                        (cause, _) => self.cause_on(cause, from),
+                        (cause, _) => cause,
                     };
-                    return Some(format!("cannot stay on {} ({cause})", self.hosts[from].name));
+                    let text =
+                        format!("cannot stay on {} ({})", self.hosts[from].name, self.cause_on(cause, from));
+                    return Some((text, self.motive_of(cause, from)));
                 }
                 Some(host) if host == from => -i64::from(entry.score.value()),
                 Some(host) if host == to => i64::from(entry.score.value()),
@@ -160,18 +172,28 @@ impl Board<'_> {
             }
         }
         let (cause, _) = gains.into_iter().filter(|(_, gain)| *gain > 0).max_by_key(|(_, gain)| *gain)?;
-        Some(format!("higher score ({})", check.unwrap_or_else(|| self.cause_on(cause, from))))
+        let cause: Cause = check.unwrap_or(cause);
+        Some((format!("higher score ({})", self.cause_on(cause, from)), self.motive_of(cause, from)))
+    }
+
+    fn motive_of(&self, cause: Cause, host: HostId) -> Motive {
+        match (cause, self.check_behind(cause, host)) {
+            (_, Some((_, check))) => Motive::Check(check.to_owned()),
+            (Cause::Location(number), None) => Motive::Location(self.desired.locations[number].name.clone()),
+            (Cause::TargetRole, None) => Motive::Stopped,
+            _ => Motive::Other,
+        }
     }
 
     /// A check that fails on the source of a move and not on its destination, with the location that reads it. That location may
     /// be one of the resources that the unit runs with. None if another location forces the move.
-    fn failing_check(&self, unit: UnitId, from: HostId, to: HostId) -> Option<String> {
+    fn failing_check(&self, unit: UnitId, from: HostId, to: HostId) -> Option<Cause> {
         if !self.hosts[from].attributes.values().any(|value| value == "0") {
             return None;
         }
         let mut seen: BTreeSet<UnitId> = BTreeSet::new();
         let mut open: Vec<UnitId> = vec![unit];
-        let mut found: Option<String> = None;
+        let mut found: Option<Cause> = None;
         while let Some(unit) = open.pop() {
             if !seen.insert(unit) {
                 continue;
@@ -188,9 +210,9 @@ impl Board<'_> {
                         if !repels && !attracts {
                             continue;
                         }
-                        let text: String = self.cause_on(cause, from);
-                        if text != self.cause_text(cause) && text != self.cause_on(cause, to) {
-                            found = Some(text);
+                        let check = self.check_behind(cause, from);
+                        if check.is_some() && check != self.check_behind(cause, to) {
+                            found = Some(cause);
                         } else if entry.score.is_never() || entry.score.is_always() {
                             return None;
                         }
@@ -221,7 +243,7 @@ impl Board<'_> {
             let why = |host: HostId| {
                 let entries = unit.ledger.iter().filter(|entry| entry.host.is_none_or(|it| it == host));
                 let worst = entries.filter(|entry| entry.score < Score::ZERO).min_by_key(|entry| entry.score);
-                match (source_state(self, host), worst) {
+                match (source_state(self, host).0, worst) {
                     ("", Some(entry)) => self.cause_on(entry.cause, host),
                     ("", None) => "no location allows it".to_string(),
                     (state, _) => format!("the node {state}"),
@@ -235,17 +257,22 @@ impl Board<'_> {
     /// A cause, with the failing check behind it.
     fn cause_on(&self, cause: Cause, host: HostId) -> String {
         let text = self.cause_text(cause);
-        let Cause::Location(number) = cause else { return text };
-        let Some(rule) = &self.desired.locations[number].rule else { return text };
+        match self.check_behind(cause, host) {
+            Some((kind, name)) => format!("{text}: {kind} {name} fails"),
+            None => text,
+        }
+    }
+
+    /// The kind and the name of a check that a location reads, and that fails on a host.
+    fn check_behind(&self, cause: Cause, host: HostId) -> Option<(&'static str, &str)> {
+        let Cause::Location(number) = cause else { return None };
+        let rule = self.desired.locations[number].rule.as_ref()?;
         let mut read: Vec<&str> = rule.attributes();
         read.extend(rule.score_attribute.as_deref());
         let tracks = self.desired.tracks.iter().map(|it| ("track", it.name.as_str()));
         let mut checks = tracks.chain(self.desired.reaches.iter().map(|it| ("ping check", it.name.as_str())));
         let fails = |name: &str| self.hosts[host].attributes.get(name).is_some_and(|value| value == "0");
-        match checks.find(|(_, name)| read.contains(name) && fails(name)) {
-            Some((kind, name)) => format!("{text}: {kind} {name} fails"),
-            None => text,
-        }
+        checks.find(|(_, name)| read.contains(name) && fails(name))
     }
 
     /// The lines of `ringbeat explain`.
@@ -291,7 +318,7 @@ impl Board<'_> {
             .filter(|entry| entry.score != Score::ZERO)
             .map(|entry| format!("{} {}", entry.score, self.cause_on(entry.cause, host)))
             .collect();
-        let state = source_state(self, host);
+        let state = source_state(self, host).0;
         let state = if state.is_empty() { String::new() } else { format!("; it {state}") };
         let parts = if parts.is_empty() { String::new() } else { format!(" = {}", parts.join(", ")) };
         format!("  {}: {score}{parts}{state}", node.name)
@@ -342,18 +369,20 @@ impl Board<'_> {
 }
 
 /// Why a host cannot run anything; empty if it can.
-fn source_state(board: &Board<'_>, host: HostId) -> &'static str {
+fn source_state(board: &Board<'_>, host: HostId) -> (&'static str, Motive) {
     use super::status::NodeState;
     let found = &board.hosts[host];
-    match found.state {
+    let text = match found.state {
         _ if board.is_fencing_deferred(host) => "is lost, and will be fenced unless it returns in time",
         _ if found.fence.is_some() => "has to be fenced",
         NodeState::Pending => "has not reported its resources yet",
         NodeState::Offline => "is offline",
         NodeState::Unclean => "is lost",
         NodeState::Unseen => "was never seen",
-        NodeState::Online if found.leaving => "is shutting down",
+        NodeState::Online if found.leaving => return ("is shutting down", Motive::Shutdown),
         NodeState::Online if found.maintenance && found.standby.is_none() => "is in maintenance",
+        NodeState::Online if found.standby == Some(IN_STANDBY) => return (IN_STANDBY, Motive::Standby),
         NodeState::Online => found.standby.unwrap_or_default(),
-    }
+    };
+    (text, Motive::Other)
 }

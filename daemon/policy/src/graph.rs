@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{Step, Task};
+use super::plan::{Motive, Step, Task};
 
 pub(super) type StepId = usize;
 
@@ -44,6 +44,10 @@ impl Graph {
         if self.task(then) != Task::Fence {
             self.firm(first, then);
         }
+    }
+
+    pub(super) fn set_motive(&mut self, step: StepId, motive: Motive) {
+        self.steps[step].motive = motive;
     }
 
     pub(super) fn set_in_flight(&mut self, step: StepId) {
@@ -157,6 +161,7 @@ mod tests {
             is_preferred: false,
             stays_off: false,
             reason: String::new(),
+            motive: super::Motive::Other,
         }
     }
 

@@ -79,7 +79,7 @@ use desired::Desired;
 pub use explain::is_wish;
 pub use grace::BOOT_WAIT_MS;
 pub use grace::REJOIN_MS;
-pub use plan::{Failback, Placement, Plan, Step, Task};
+pub use plan::{Failback, Motive, Placement, Plan, Step, Task};
 pub use preference::{FENCE_TURN_MS, longest_turn_wait_ms, unplanned_turn_wait_ms};
 pub use score::Score;
 pub use status::Status;

@@ -15,7 +15,7 @@
 use super::board::{Board, HostId, Record, UnitId};
 use super::course::Course;
 use super::desired::{Action, Role};
-use super::plan::Task;
+use super::plan::{Motive, Task};
 use super::status::{Changed, Migration, NodeState};
 use super::steps::{Deeds, Drawing};
 use super::turn::{Turn, opposite};
@@ -72,14 +72,14 @@ impl Drawing<'_, '_> {
         let Some(host) = self.board.units[unit].remnant else { return };
         let reason =
             if self.has_sent(unit, host) { "it has migrated" } else { "its migration never started" };
-        let stop = self.act(unit, host, Task::Stop, reason.to_string());
+        let stop = self.act(unit, host, Task::Stop, (reason.to_string(), Motive::Other));
         deeds.stops.push(stop);
         deeds.leaves.push((host, stop));
     }
 
     /// The steps from one host to another, as far as they have not been done.
     pub(super) fn add_way(&mut self, unit: UnitId, (source, target): (HostId, HostId), deeds: &mut Deeds) {
-        let reason = self.why(unit);
+        let reason = self.why(unit, None);
         let send =
             (!self.has_sent(unit, source)).then(|| self.act(unit, source, Task::MigrateTo, reason.clone()));
         let take = self.act(unit, target, Task::MigrateFrom, reason);

@@ -98,6 +98,27 @@ pub struct Step {
     pub stays_off: bool,
     /// Why.
     pub reason: String,
+    /// The same, for programs.
+    #[serde(skip)]
+    pub motive: Motive,
+}
+
+/// What is behind a step, where the events alone would not show it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Motive {
+    /// The resource's node shuts down.
+    Shutdown,
+    /// It is in standby.
+    Standby,
+    /// `target_role` or `stop_all_resources` stops the resource.
+    Stopped,
+    /// This location constraint moves it.
+    Location(String),
+    /// One does because this track or ping check fails.
+    Check(String),
+    /// Anything else.
+    #[default]
+    Other,
 }
 
 /// What a step does.

@@ -10,7 +10,7 @@ use super::course::Course;
 use super::desired::{Action, Discovery, Fence, Kind, OrderKind, PlacementStrategy, Role};
 use super::graph::{Graph, StepId};
 use super::hold::ResourceHold;
-use super::plan::{Step, Task};
+use super::plan::{Motive, Step, Task};
 use super::status::{Changed, Instance, NodeState};
 use super::turn::{Turn, opposite};
 use crate::mutation::Mutation;
@@ -112,6 +112,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             is_preferred: false,
             stays_off: false,
             reason,
+            motive: Motive::Other,
         })
     }
 
@@ -184,6 +185,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
                 if !known && searched || is_unverified {
                     let reason = "nobody knows whether it runs there".to_string();
                     let step = self.graph.add(Step {
+                        motive: Motive::Other,
                         task: Task::Probe,
                         resource: Some(found.name.clone()),
                         copy,
@@ -209,8 +211,12 @@ impl<'b, 'a> Drawing<'b, 'a> {
         let (found, course) = (&board.units[unit], &self.courses[unit]);
         if !found.managed || course.held.is_some() {
             for host in found.leftovers.iter().filter(|host| board.hosts[**host].fence.is_none()) {
-                let stop: StepId =
-                    self.act(unit, *host, Task::Stop, "it also runs on another node".to_string());
+                let stop: StepId = self.act(
+                    unit,
+                    *host,
+                    Task::Stop,
+                    ("it also runs on another node".to_string(), Motive::Other),
+                );
                 self.deeds[unit].stops.push(stop);
                 self.deeds[unit].leaves.push((*host, stop));
             }
@@ -225,7 +231,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             } else if found.role == Role::Promoted
                 && (course.role != Role::Promoted || course.repromote.is_some())
             {
-                let reason = course.repromote.clone().unwrap_or_else(|| self.why(unit));
+                let reason = self.why(unit, course.repromote.as_ref());
                 deeds.demotes.push(self.act(unit, host, Task::Demote, reason));
             }
         }
@@ -243,12 +249,22 @@ impl<'b, 'a> Drawing<'b, 'a> {
         self.add_watch(unit, last);
     }
 
-    pub(super) fn why(&self, unit: UnitId) -> String {
-        self.board.why_text(unit, &self.courses[unit])
+    /// `restart` is the reason of a resource that only follows another one's change.
+    pub(super) fn why(&self, unit: UnitId, restart: Option<&String>) -> (String, Motive) {
+        restart.map_or_else(
+            || self.board.why(unit, &self.courses[unit]),
+            |reason| (reason.clone(), Motive::Other),
+        )
     }
 
     /// A step that the node may have begun already.
-    pub(super) fn act(&mut self, unit: UnitId, host: HostId, task: Task, reason: String) -> StepId {
+    pub(super) fn act(
+        &mut self,
+        unit: UnitId,
+        host: HostId,
+        task: Task,
+        (reason, motive): (String, Motive),
+    ) -> StepId {
         let action = match task {
             Task::Start => Some(Action::Start),
             Task::Stop => Some(Action::Stop),
@@ -260,6 +276,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         };
         let in_flight = self.board.record(unit, host).and_then(|instance| instance.in_flight);
         let step = self.step(Some(unit), host, task, reason);
+        self.graph.set_motive(step, motive);
         if action.is_some() && in_flight == action {
             self.graph.set_in_flight(step);
         }
@@ -277,7 +294,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             return;
         }
         let course = &self.courses[unit];
-        let reason = course.restart.clone().unwrap_or_else(|| self.why(unit));
+        let reason = self.why(unit, course.restart.as_ref());
         // What could not be demoted is stopped as it is, and if that fails too the node is fenced.
         let resists =
             |instance: &Instance| instance.failed.is_some_and(|failed| failed.action == Action::Demote);
@@ -317,7 +334,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         if let (true, Some(from)) = (course.migrates, found.active.first().copied()) {
             self.add_way(unit, (from, host), deeds);
         } else if !there || course.restart.is_some() || starting {
-            let reason = course.restart.clone().unwrap_or_else(|| self.why(unit));
+            let reason = self.why(unit, course.restart.as_ref());
             let start = self.act(unit, host, Task::Start, reason);
             for stop in deeds.stops.clone() {
                 self.graph.firm(stop, start);
@@ -333,7 +350,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         let stays = there && course.restart.is_none() && course.repromote.is_none();
         let promoted = found.role == Role::Promoted && stays && !promoting;
         if course.role == Role::Promoted && !promoted {
-            let reason = course.repromote.clone().unwrap_or_else(|| self.why(unit));
+            let reason = self.why(unit, course.repromote.as_ref());
             let promote = self.act(unit, host, Task::Promote, reason);
             self.wait_for_lost(unit, promote, false);
             let doubts = self.doubts.iter().filter(|(resource, _)| Some(*resource) == found.resource);

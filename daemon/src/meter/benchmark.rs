@@ -25,6 +25,8 @@ const TURN: Duration = Duration::from_millis(20);
 const ANSWER_TURNS: u32 = 50;
 /// The shortest interval that a client may ask for.
 const INTERVAL_MIN_US: u64 = 200;
+/// The starts that one answer holds.
+const STARTS_MAX: usize = 256;
 /// The gaps that one answer holds.
 const GAPS_MAX: usize = 1000;
 
@@ -44,7 +46,7 @@ struct RunningProbe {
 
 impl RunningProbe {
     fn start(target: &ProbeTarget, is_realtime: bool) -> Result<Arc<Self>, String> {
-        if target.method == ProbeMethod::Ping
+        if target.method != ProbeMethod::Arp
             && source_for(target.address).is_ok_and(|own| own == target.address)
         {
             return Err("it has the address itself".to_owned());
@@ -104,7 +106,11 @@ impl BenchmarkPart {
         }
         let target: Option<ProbeTarget> = address.zip(order).map(|(address, order)| ProbeTarget {
             address,
-            method: if order.is_arp { ProbeMethod::Arp } else { ProbeMethod::Ping },
+            method: match order.tcp_port {
+                Some(port) => ProbeMethod::Tcp(port),
+                None if order.is_arp => ProbeMethod::Arp,
+                None => ProbeMethod::Ping,
+            },
             interface: None,
             interval_ns: order.interval_us.clamp(INTERVAL_MIN_US, 1_000_000) * 1000,
         });
@@ -138,6 +144,13 @@ impl BenchmarkPart {
         };
         let is_detection =
             |event: &EventRecord| matches!(event.details, Event::PeerDown { .. }) && is_about_it(event);
+        let is_own_start = |event: &&EventRecord| {
+            matches!(event.details, Event::ResourceStarted { .. })
+                && event.node.as_deref() == Some(config.own().name())
+                && view_ns.is_some_and(|view_ns| event.stamp_ns >= view_ns)
+        };
+        let starts =
+            events.iter().filter(is_own_start).filter_map(|it| Some((it.resource.clone()?, it.stamp_ns)));
         let is_answered: bool = self.probe.as_ref().is_some_and(|probe| probe.is_answered());
         let gaps = self.probe.iter().flat_map(|probe| probe.results().gaps.clone());
         Some(FailureStamps {
@@ -149,6 +162,7 @@ impl BenchmarkPart {
             // The kernel may stamp the lease before the daemon has stamped its view.
             lease_ns: first(&is_new_lease).and_then(|event| view_ns.max(Some(event.stamp_ns))),
             announced_ns: announcement::first_ns(),
+            starts: starts.take(STARTS_MAX).collect(),
             gaps: gaps.collect(),
             is_answered,
         })

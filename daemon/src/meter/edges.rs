@@ -121,7 +121,7 @@ impl EdgeTable {
 
     pub(super) fn history(&self, config: &Config, span: Option<HistorySpan>, columns: u16) -> NodeHistory {
         let Some((first_s, last_s)) = self.seconds else { return NodeHistory::default() };
-        let span: HistorySpan = span.unwrap_or(HistorySpan::covering(last_s - first_s));
+        let span: HistorySpan = span.unwrap_or(HistorySpan::fitting(last_s - first_s));
         let mut edges: Vec<EdgeHistory> = Vec::new();
         for (link, peers) in links(config) {
             for peer in peers {

@@ -88,7 +88,8 @@ impl EventWriter {
             self.name_of(self.own),
             (until_ns - from_ns) / 1_000_000
         );
-        let notice = ScriptNotice { event: ScriptEvent::Silenced, slot: self.own, resource: None, text };
+        let notice =
+            ScriptNotice { event: ScriptEvent::Silenced, slot: self.own, resource: None, check: None, text };
         self.append(self.names.of_script(notice, from_ns));
     }
 

@@ -1,12 +1,12 @@
 //! The main loop as an observer. It lists faults as values, and sends each change to the set in the failover thread.
 
 use ringbeat_adapters::health::Obstacles;
-use ringbeat_admin::silence::{LAST_LINK_MS, PHASE_MAX_MS, SilenceMark};
+use ringbeat_admin::silence::{LAST_LINK_MS, PHASE_MAX_MS, silence_mark};
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_cluster::protocol::Versions;
 use ringbeat_cluster::quorum::Takeover;
 use ringbeat_config::Cipher;
-use ringbeat_control::{Event, QuorumChange, Realtime, RingReport, incarnation_text};
+use ringbeat_control::{Event, QuorumChange, Realtime, RingReport, SilenceMark, incarnation_text};
 use ringbeat_health::watch::{LinkPort, LinkWatch, RejectionWatch};
 use ringbeat_health::{Fault, FaultKind, Observer};
 
@@ -88,9 +88,9 @@ impl Runtime {
 
     /// Takes the event of a committed configuration, because a benchmark's silence is no outage of a link.
     pub(super) fn note_silence(&mut self, event: &Event) {
-        match SilenceMark::of(event) {
+        match silence_mark(event) {
             Some(SilenceMark::Begin(node)) => {
-                if let Some((slot, _)) = self.events.names.0.iter().find(|(_, name)| *name == node) {
+                if let Some((slot, _)) = self.events.names.0.iter().find(|(_, name)| **name == node) {
                     self.faults.links.begin_silence(*slot, self.now_ns + PHASE_MAX_MS * 1_000_000);
                 }
             }

@@ -22,6 +22,7 @@ use crate::{
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "bench_crash/measures", needs: ALL, timeout: LONG, run: measures },
+    Test { name: "bench_crash/service_port", needs: ALL, timeout: LONG, run: service_port },
     Test { name: "bench_crash/ends_by_itself", needs: ALL, timeout: LONG, run: ends_by_itself },
     Test { name: "bench_crash/refusals", needs: ALL, timeout: LONG, run: refusals },
     Test { name: "bench_crash/unmeasured", needs: ALL, timeout: LONG, run: unmeasured },
@@ -111,6 +112,30 @@ impl Site {
         wait("n2 is silent", || Ok(dropped()? > before))?;
         Ok(command)
     }
+}
+
+/// The service listens only some time after its start, which no ping would show.
+fn service_port(ctx: &mut Ctx) -> Result<()> {
+    let site = Site::start(ctx)?;
+    let n1 = site.lab.node("n1")?;
+    let refusal = ringbeat(&n1, "bench crash web --runs 1 --tcp 8080 --yes", 1)?;
+    ensure!(refusal.contains("cannot connect to port 8080"), "{refusal}");
+    let server = format!(
+        "sleep 0.5; exec {} serve 0.0.0.0:8080",
+        ringbeat_lab::lab::program("ringbeat-lab")?.display()
+    );
+    shell(&n1, &format!("ringbeat resource set app --wait -- /bin/sh -c '{server}'"))?;
+    wait("the service answers", || Ok(ringbeat_lab::web::ask(&site.lab, "/")?.is_some()))?;
+    site.is_home()?;
+    let report: Value = json_of(&n1, "bench crash web --runs 1 --tcp 8080 --silence 4s --yes", 0)?;
+    let figure = |key: &str| report["runs"][0][key].as_f64().with_context(|| format!("no {key}: {report}"));
+    ensure!(
+        report["probe"]["method"] == "tcp" && figure("service_start_ms")? > figure("view_ms")?,
+        "{report}"
+    );
+    ensure!(figure("outage_ms")? > figure("announcement_ms")? + 400.0, "{report}");
+    drop(n1);
+    site.finish()
 }
 
 fn measures(ctx: &mut Ctx) -> Result<()> {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringbeat_cluster::state::Entry;
-use ringbeat_control::{Event, NodeBuild};
+use ringbeat_control::{ActionMotive, Event, NodeBuild};
 use ringbeat_core::failover::Ended;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::mutation::Mutation;
@@ -346,9 +346,12 @@ impl FailoverNode {
 fn claim_event(event: ClaimEvent) -> Event {
     let action = "claim".to_owned();
     match event {
-        ClaimEvent::Pending(why) => {
-            Event::Ordered { action, target: None, reason: format!("{why}; not serving until it is claimed") }
-        }
+        ClaimEvent::Pending(why) => Event::Ordered {
+            action,
+            target: None,
+            reason: format!("{why}; not serving until it is claimed"),
+            motive: Some(ActionMotive::Other),
+        },
         ClaimEvent::Held => Event::Done { action },
         ClaimEvent::Failed(reason) => Event::ResourceFailed { action: Some(action), reason, exit_code: None },
     }

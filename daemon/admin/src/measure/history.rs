@@ -174,10 +174,11 @@ impl EdgeRecorder {
         // The timeout may have been another one then.
         let was_the_same: bool =
             u64::from(silence_us) * 1000 / u64::from(self.last.timeout_us.max(1)) == u64::from(permille);
-        let timeout_us: u32 = if was_the_same {
-            self.last.timeout_us
+        // Then its margin is given as the same share of the present timeout.
+        let used_us: u32 = if was_the_same {
+            silence_us
         } else {
-            (u64::from(silence_us) * 1000 / u64::from(permille.max(1))) as u32
+            (u64::from(self.last.timeout_us) * u64::from(permille) / 1000) as u32
         };
         EdgeHistory {
             state: self.last.state,
@@ -186,7 +187,7 @@ impl EdgeRecorder {
             round_trip_us: self.last.round_trips_us[1],
             best_us: all.best_us,
             worst_us: all.worst_us,
-            least_margin_us: (silence_us != 0).then(|| timeout_us.saturating_sub(silence_us)),
+            least_margin_us: (silence_us != 0).then(|| self.last.timeout_us.saturating_sub(used_us)),
             least_margin_age_s: self.last_s.saturating_sub(at_s),
             timeouts: all.timeouts,
             loss_percent: loss_percent(all),

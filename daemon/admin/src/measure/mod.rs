@@ -110,6 +110,9 @@ pub struct FailureStamps {
     pub lease_ns: Option<u64>,
     /// It has announced the address.
     pub announced_ns: Option<u64>,
+    /// The resources that have started on it since that view, each with its time.
+    #[serde(default)]
+    pub starts: Vec<(String, u64)>,
     /// On the prober: the gaps of the address, the oldest first.
     pub gaps: Vec<ClientGap>,
     /// On the prober: the probe still runs and gets answers, so no gap is missing.

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use ringbeat_control::{Event, EventRecord};
 use serde::{Deserialize, Serialize};
 
-use super::{CUT_OFF, Change, NO_CAUSE, node_changes, resource_changes};
+use super::{CauseKind, Change, Outcome, node_changes, resource_changes};
 use crate::event_filter::is_of_resource;
 use crate::event_log::time_of;
 
@@ -62,23 +62,10 @@ impl HistoryQuery {
 
     /// The changes in those events of the node `own` that it [needs](Self::needs).
     pub fn answer(&self, events: &[EventRecord], own: &str) -> Vec<Change> {
-        let mut changes: Vec<Change> = match &self.node {
+        match &self.node {
             Some(node) => node_changes(events, node, own, self.count),
-            None => resource_changes(events, &self.resources, self.count),
-        };
-        for change in &mut changes {
-            own.clone_into(&mut change.seen_from);
-            // The reader may be on another node. In the reasons of the planner, "this node" is the chosen one.
-            for text in [&mut change.summary, &mut change.cause]
-                .into_iter()
-                .chain(change.timeline.iter_mut().map(|step| &mut step.message))
-            {
-                if text.starts_with("this node ") || text.starts_with("all links of this node") {
-                    *text = text.replacen("this node", own, 1);
-                }
-            }
+            None => resource_changes(events, &self.resources, own, self.count),
         }
-        changes
     }
 }
 
@@ -104,32 +91,33 @@ impl Account {
 
     /// Its node has seen an action, a departure or a fencing, and nothing that led to it. So it is after a stall.
     fn lacks_evidence(&self) -> bool {
-        let Change { cause, timeline, .. } = &self.change;
-        let is_event: bool = timeline.iter().any(|step| cause.contains(&step.message));
-        !is_event || cause.ends_with(" left)") || self.blames_fencing()
+        !matches!(self.change.cause_kind, CauseKind::Event | CauseKind::CutOff)
     }
 
     fn blames_fencing(&self) -> bool {
-        self.change.cause.ends_with(" was fenced")
+        self.change.cause_kind == CauseKind::Fencing
     }
 
     fn is_first_join(&self) -> bool {
-        self.change.summary.ends_with(super::node::JOINED)
+        self.change.outcome == Outcome::FirstJoin
     }
 
     /// Its node heard no peer, so it knows less than another node without quorum.
     fn was_cut_off(&self) -> bool {
-        self.change.cause.contains(CUT_OFF.trim_start_matches("this node"))
+        self.change.cause_kind == CauseKind::CutOff
     }
 
     /// Whether it has only the result of an action that another node has seen earlier. A node learns of those when it returns.
     fn repeats(&self, other: &Self) -> bool {
         let has_action = |account: &Self| account.change.timeline.iter().any(|step| step.kind == "ordered");
-        let [result, other_result] =
-            [self, other].map(|account| account.change.summary.split(" (was on").next());
+        // The two may differ in where they think that the resource was before.
+        let has_same_result: bool = match &self.change.outcome {
+            started @ Outcome::Started { .. } => *started == other.change.outcome,
+            _ => self.change.summary == other.change.summary,
+        };
         let is_earlier_elsewhere: bool =
             other.change.seen_from != self.change.seen_from && other.end_ms < self.begin_ms;
-        is_earlier_elsewhere && result == other_result && has_action(other) && !has_action(self)
+        is_earlier_elsewhere && has_same_result && has_action(other) && !has_action(self)
     }
 
     /// Whether another node has seen these steps within a longer change, and only that node knows what led to them.
@@ -166,13 +154,16 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
     let is_subject = |it: &Account| query.node.as_ref() == Some(&it.change.seen_from);
     // A node that has stalled through a peer's fault sees only the fencing, which explains nothing of that peer.
     let is_circular = |account: &Account| query.node.is_some() && account.blames_fencing();
+    // The best account comes first. The keys, in their order: a node is a poor witness of its own absence; a fencing does not explain
+    // itself; a node with quorum saw more than one without, and that one more than a node that heard no peer; any cause is better than
+    // none, and an event better than a guess; then the longer account.
     accounts.sort_by_key(|it| {
         (
             is_subject(it),
             is_circular(it),
             it.is_minority,
             it.was_cut_off(),
-            it.change.cause == NO_CAUSE,
+            it.change.cause_kind == CauseKind::Unrecorded,
             it.lacks_evidence(),
             Reverse((it.change.timeline.len(), it.change.summary.len())),
         )
@@ -190,7 +181,7 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
                     && it.begin_ms <= account.end_ms + SKEW_MIN_MS
             });
         // A node that was really left out has an account of that, or all its peers have.
-        let is_unexplained: bool = has_subject && account.change.cause.ends_with(super::node::NO_EVIDENCE);
+        let is_unexplained: bool = has_subject && account.change.cause_kind == CauseKind::UnexplainedAbsence;
         let is_late: bool = accounts.iter().any(|other| account.repeats(other));
         let is_unconfirmed: bool =
             (is_unexplained || is_late) && !accounts.iter().any(|other| other.is_same(account));
@@ -211,11 +202,11 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
         if account.blames_fencing()
             && let Some(other) = accounts.iter().find(explains)
         {
-            change.cause.clone_from(&other.change.cause);
+            (change.cause, change.cause_kind) = (other.change.cause.clone(), other.change.cause_kind);
         } else if query.node.is_none()
             && let Some(other) = accounts.iter().find(|other| account.is_unexplained_part_of(other))
         {
-            change.cause.clone_from(&other.change.cause);
+            (change.cause, change.cause_kind) = (other.change.cause.clone(), other.change.cause_kind);
         }
         changes.push(change);
     }
@@ -236,7 +227,9 @@ mod tests {
             ended: time(*second),
             seen_from: node.to_owned(),
             summary: (*summary).to_owned(),
+            outcome: if summary.ends_with("the cluster") { Outcome::FirstJoin } else { Outcome::Other },
             cause: String::new(),
+            cause_kind: CauseKind::Inferred,
             timeline: kinds.iter().map(step).collect(),
         });
         (node.to_owned(), NodeHistory { now_ms: skew_s * 1000, changes: changes.collect() })
@@ -283,10 +276,10 @@ mod tests {
 
     #[test]
     fn the_cause_is_that_of_the_node_which_knows_most() {
-        let cause = |causes: [(&str, &str); 2]| {
-            let histories = causes.map(|(node, cause)| {
+        let cause = |causes: [(&str, &str, CauseKind); 2]| {
+            let histories = causes.map(|(node, cause, kind)| {
                 let (name, mut history) = history(node, 0, &[(10, "n1 was fenced", &["quorum_lost"])]);
-                history.changes[0].cause = cause.to_owned();
+                (history.changes[0].cause, history.changes[0].cause_kind) = (cause.to_owned(), kind);
                 (name, history)
             });
             let query = HistoryQuery { node: Some("n1".to_owned()), count: 9, ..HistoryQuery::default() };
@@ -296,8 +289,14 @@ mod tests {
             }
             join(&query, histories).remove(0).cause
         };
-        assert_eq!(cause([("n2", "n2 lost contact with all peers"), ("n3", "n1 stalled")]), "n1 stalled");
-        assert_eq!(cause([("n2", "n1 was fenced"), ("n1", "a crash")]), "a crash");
+        assert_eq!(
+            cause([("n2", "a long sentence", CauseKind::CutOff), ("n3", "a stall", CauseKind::Event)]),
+            "a stall"
+        );
+        assert_eq!(
+            cause([("n2", "a fencing", CauseKind::Fencing), ("n1", "a crash", CauseKind::Inferred)]),
+            "a crash"
+        );
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 mod members;
 mod node;
+mod released;
 mod resource;
 #[cfg(test)]
 mod tests;
@@ -15,19 +16,16 @@ pub use self::members::{HistoryQuery, NodeHistory, join};
 pub use self::node::node_changes;
 pub use self::resource::resource_changes;
 use crate::event_log::time_of;
-use crate::silence::{PHASE_MAX_MS, SilenceMark, silenced_nodes};
+use crate::silence::{PHASE_MAX_MS, silence_mark, silenced_node};
 
 /// Evidence older than this, in ms, is not what caused a change of membership.
 const EVIDENCE_AGE_MAX_MS: f64 = 30_000.0;
 /// Nor is evidence that comes this much later.
 const EVIDENCE_DELAY_MAX_MS: f64 = 1000.0;
 
-const CUT_OFF: &str = "this node lost contact with all peers";
-/// The cause of a change whose beginning a node has not seen.
-const NO_CAUSE: &str = "no cause was recorded";
-
 /// One change, with its cause.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "released::ReceivedChange")]
 pub struct Change {
     /// When it began, in RFC 3339.
     pub time: String,
@@ -37,10 +35,73 @@ pub struct Change {
     pub seen_from: String,
     /// The outcome.
     pub summary: String,
+    /// The same, for programs.
+    pub outcome: Outcome,
     /// What set it off.
     pub cause: String,
+    /// How much that cause explains.
+    pub cause_kind: CauseKind,
     /// The events, oldest first.
     pub timeline: Vec<Step>,
+}
+
+/// What a node knows of the cause of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CauseKind {
+    /// An event that it has seen: a failure, a silence, a command.
+    Event,
+    /// A silence, after which it has heard no peer at all. The fault may be its own.
+    CutOff,
+    /// Only that a node has left the membership.
+    Departure,
+    /// Only that a node was fenced.
+    Fencing,
+    /// A peer that it kept hearing was left out.
+    UnexplainedAbsence,
+    /// No event: the planner's reason, or a conclusion from what the log lacks.
+    Inferred,
+    /// Nothing.
+    Unrecorded,
+}
+
+/// How a change has ended, as far as the joining of accounts depends on it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    /// A node has joined, and the log has no absence before that.
+    FirstJoin,
+    /// A resource has started.
+    Started {
+        /// Which.
+        resource: String,
+        /// Where.
+        node: String,
+    },
+    /// Anything else.
+    Other,
+}
+
+impl Outcome {
+    fn of(record: &EventRecord) -> Self {
+        match (&record.details, record.resource.clone().zip(record.node.clone())) {
+            (Event::ResourceStarted { .. }, Some((resource, node))) => Self::Started { resource, node },
+            _ => Self::Other,
+        }
+    }
+}
+
+/// A sentence, and its kind.
+type Cause = (String, CauseKind);
+
+/// An event of the node `own` as a sentence for a reader on any node.
+fn message(record: &EventRecord, own: &str) -> String {
+    let text: String = record.message().to_string();
+    if matches!(record.details, Event::Alone | Event::NotAlone) {
+        text.replacen("this node", own, 1)
+    } else {
+        text
+    }
 }
 
 /// One line of a timeline.
@@ -56,7 +117,12 @@ pub struct Step {
 
 impl Change {
     /// `steps` are indices into `events`, in any order, and at least one.
-    fn new(events: &[EventRecord], mut steps: Vec<usize>, summary: String, cause: String) -> Self {
+    fn new(
+        (events, own): (&[EventRecord], &str),
+        mut steps: Vec<usize>,
+        (summary, outcome): (String, Outcome),
+        (cause, cause_kind): Cause,
+    ) -> Self {
         steps.sort_unstable();
         steps.dedup();
         let first = &events[steps[0]];
@@ -70,16 +136,21 @@ impl Change {
         }
         for record in steps.iter().map(|at| &events[*at]) {
             let offset_ms = ((start_ms + elapsed_ms(first, record)) * 1000.0).round() / 1000.0;
-            timeline.push(Step {
-                offset_ms,
-                kind: record.kind.clone(),
-                message: record.message().to_string(),
-            });
+            timeline.push(Step { offset_ms, kind: record.kind.clone(), message: message(record, own) });
         }
         // The kernel stamps some events before the daemon records others.
         timeline.sort_by(|one, other| one.offset_ms.total_cmp(&other.offset_ms));
         let ended = events[steps[steps.len() - 1]].wall.clone();
-        Self { time: first.wall.clone(), ended, seen_from: String::new(), summary, cause, timeline }
+        Self {
+            time: first.wall.clone(),
+            ended,
+            seen_from: own.to_owned(),
+            summary,
+            outcome,
+            cause,
+            cause_kind,
+            timeline,
+        }
     }
 }
 
@@ -160,12 +231,13 @@ fn shows_absence(record: &EventRecord, node: &str) -> bool {
 }
 
 /// The node whose silence in a benchmark explains an event. A node that was fenced instead of returning had a real fault.
-fn benchmark_behind(events: &[EventRecord], at: usize) -> Option<&str> {
+fn benchmark_behind(events: &[EventRecord], at: usize) -> Option<String> {
     let Event::PeerDown { .. } = events[at].details else { return None };
-    let silenced: &str = silenced_nodes(&events[..=at], 0)[at]?;
+    let node: String = silenced_node(&events[..=at])?;
+    let silenced: &str = &node;
     let is_of_silenced = |record: &EventRecord| record.node.as_deref() == Some(silenced);
     let mut since_mark =
-        events[..at].iter().rev().take_while(|earlier| SilenceMark::of(&earlier.details).is_none());
+        events[..at].iter().rev().take_while(|earlier| silence_mark(&earlier.details).is_none());
     let is_own_silence: bool =
         since_mark.any(|earlier| ScriptEvent::of(earlier) == Some(ScriptEvent::Silenced));
     let mut absence = events[at..].iter().take_while(|later| !shows_presence(later, silenced));
@@ -173,14 +245,14 @@ fn benchmark_behind(events: &[EventRecord], at: usize) -> Option<&str> {
         let is_restart: bool = matches!(later.details, Event::Fenced | Event::PeerRestarted { .. });
         is_restart && is_of_silenced(later) || elapsed_ms(&events[at], later) > PHASE_MAX_MS as f64
     });
-    (is_own_silence || is_of_silenced(&events[at]) && !has_failed).then_some(silenced)
+    (is_own_silence || is_of_silenced(&events[at]) && !has_failed).then(|| node.clone())
 }
 
 /// An event as a cause. A node that is left alone cannot tell its peers' failure from that of its own network.
-fn cause_text(events: &[EventRecord], at: usize) -> String {
+fn cause_of(events: &[EventRecord], at: usize, own: &str) -> Cause {
     let record: &EventRecord = &events[at];
     if let Some(node) = benchmark_behind(events, at) {
-        return format!("`ringbeat bench crash` silenced {node}: {}", record.message());
+        return (format!("`ringbeat bench crash` silenced {node}: {}", record.message()), CauseKind::Event);
     }
     // A takeover proves a working network, and so does a peer's word that it is leaving.
     let proves_network = |later: &EventRecord| {
@@ -197,7 +269,15 @@ fn cause_text(events: &[EventRecord], at: usize) -> String {
     let is_cut_off: bool = matches!(record.details, Event::PeerDown { .. })
         && following.clone().any(is_alone)
         && following.any(|later| matches!(later.details, Event::QuorumLost { .. }));
-    if is_cut_off { format!("{CUT_OFF}: {}", record.message()) } else { record.message().to_string() }
+    if is_cut_off {
+        return (format!("{own} lost contact with all peers: {}", record.message()), CauseKind::CutOff);
+    }
+    let kind: CauseKind = match &record.details {
+        Event::Fenced => CauseKind::Fencing,
+        Event::Install { left, .. } if !left.is_empty() => CauseKind::Departure,
+        _ => CauseKind::Event,
+    };
+    (message(record, own), kind)
 }
 
 /// Whether an event is a step from the loss of `node` to the takeover of its resources.

@@ -3,20 +3,20 @@
 use ringbeat_control::{Event, EventRecord};
 
 use super::{
-    CUT_OFF, Change, EVIDENCE_DELAY_MAX_MS, cause_text, elapsed_ms, evidence, has_quorum, takeover_steps,
+    Cause, CauseKind, Change, EVIDENCE_DELAY_MAX_MS, Outcome, cause_of, elapsed_ms, evidence, has_quorum,
+    takeover_steps,
 };
 
 /// Resource events in one timeline, so that a node with a thousand resources still fits a screen.
 const MOVES_MAX: usize = 10;
 /// The cause of an absence for which a node has no evidence of its own.
-pub(super) const NO_EVIDENCE: &str =
+const NO_EVIDENCE: &str =
     "answered heartbeats, but could not stay a member; check the firewalls, and its links to the other nodes";
-/// The summary of a node's first join ends with this.
-pub(super) const JOINED: &str = "joined the cluster";
 
 /// The last `count` changes of `node` as the events of `own` show them, newest first.
 pub fn node_changes(events: &[EventRecord], node: &str, own: &str, count: usize) -> Vec<Change> {
-    let change = |at| if node == own { own_change(events, at) } else { peer_change(events, at, node) };
+    let change =
+        |at| if node == own { own_change(events, at, own) } else { peer_change(events, at, node, own) };
     (0..events.len()).rev().filter_map(change).take(count).collect()
 }
 
@@ -28,12 +28,13 @@ fn has_left(record: &EventRecord, node: &str) -> bool {
     matches!(&record.details, Event::Install { left, .. } if left.iter().any(|name| name == node))
 }
 
-fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> {
+fn peer_change(events: &[EventRecord], at: usize, node: &str, own: &str) -> Option<Change> {
     if has_joined(&events[at], node) {
         // A return is the end of the absence before it. Only the first join that the log has stands alone.
         let is_first = !events[..at].iter().rev().any(|it| has_left(it, node) || has_joined(it, node));
-        let (summary, cause) = (format!("{node} {JOINED}"), format!("{node} answers heartbeats"));
-        return is_first.then(|| Change::new(events, vec![at], summary, cause));
+        let summary = (format!("{node} joined the cluster"), Outcome::FirstJoin);
+        let cause: Cause = (format!("{node} answers heartbeats"), CauseKind::Inferred);
+        return is_first.then(|| Change::new((events, own), vec![at], summary, cause));
     }
     if !has_left(&events[at], node) {
         return None;
@@ -58,13 +59,17 @@ fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> 
         _ => "was lost",
     };
     let then = if back.is_some() { "has rejoined" } else { "has not rejoined" };
-    let cause = if cause == at { format!("{node} {NO_EVIDENCE}") } else { cause_text(events, cause) };
-    let summary: String = if cause.starts_with(CUT_OFF) && !is_fenced {
-        format!("this node lost contact with {node}, which {then}")
+    let cause: Cause = if cause == at {
+        (format!("{node} {NO_EVIDENCE}"), CauseKind::UnexplainedAbsence)
+    } else {
+        cause_of(events, cause, own)
+    };
+    let summary: String = if cause.1 == CauseKind::CutOff && !is_fenced {
+        format!("{own} lost contact with {node}, which {then}")
     } else {
         format!("{node} {how} and {then}")
     };
-    Some(Change::new(events, steps, summary, cause))
+    Some(Change::new((events, own), steps, (summary, Outcome::Other), cause))
 }
 
 /// The reason for the fencing among `steps`, if the node had only been unheard at `cause`, and its kernel has answered since.
@@ -86,7 +91,7 @@ fn is_regrouping(events: &[EventRecord], left: usize, back: usize) -> bool {
 }
 
 /// A node sees its own absence as a start of its daemon, or as the loss of quorum.
-fn own_change(events: &[EventRecord], at: usize) -> Option<Change> {
+fn own_change(events: &[EventRecord], at: usize, own: &str) -> Option<Change> {
     let record = &events[at];
     let node = record.node.as_deref()?;
     let is_end =
@@ -123,18 +128,20 @@ fn own_change(events: &[EventRecord], at: usize) -> Option<Change> {
             let steps = causes.into_iter().chain([install, at]).chain(lease).chain(gained).collect();
             let then = if gained.is_some() { " and has regained it" } else { "" };
             return Some(Change::new(
-                events,
+                (events, own),
                 steps,
-                format!("{node} lost quorum{then}"),
-                cause_text(events, cause),
+                (format!("{node} lost quorum{then}"), Outcome::Other),
+                cause_of(events, cause, own),
             ));
         }
         _ => return None,
     };
-    let text = match cause {
-        Some(cause) => cause_text(events, cause),
-        None if at == 0 => "the log begins with this start".to_owned(),
-        None => "the daemon before it did not shut down cleanly (a crash, a reset or fencing)".to_owned(),
+    let inferred = |text: &str| (text.to_owned(), CauseKind::Inferred);
+    let steps: Vec<usize> = [at].into_iter().chain(cause).chain(gained).collect();
+    let cause: Cause = match cause {
+        Some(cause) => cause_of(events, cause, own),
+        None if at == 0 => inferred("the log begins with this start"),
+        None => inferred("the daemon before it did not shut down cleanly (a crash, a reset or fencing)"),
     };
-    Some(Change::new(events, [at].into_iter().chain(cause).chain(gained).collect(), summary, text))
+    Some(Change::new((events, own), steps, (summary, Outcome::Other), cause))
 }

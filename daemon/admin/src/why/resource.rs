@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_control::{Event, EventRecord, ScriptEvent};
+use ringbeat_control::{ActionMotive, Event, EventRecord, ScriptEvent};
 
+use super::released::{check_of, motive_of};
 use super::{
-    Change, NO_CAUSE, cause_text, dispatches_fencing, elapsed_ms, evidence, has_quorum, takeover_steps,
+    CauseKind, Change, Outcome, cause_of, dispatches_fencing, elapsed_ms, evidence, has_quorum,
+    takeover_steps,
 };
 use crate::event_filter::is_of_resource;
 use crate::marks::{BAN, MOVE};
@@ -28,11 +30,11 @@ struct Episode {
     after: usize,
 }
 
-/// The last `count` changes of these resources, newest first.
-pub fn resource_changes(events: &[EventRecord], names: &[String], count: usize) -> Vec<Change> {
+/// The last `count` changes of these resources as the events of `own` show them, newest first.
+pub fn resource_changes(events: &[EventRecord], names: &[String], own: &str, count: usize) -> Vec<Change> {
     let all: Vec<Episode> = episodes(events, names);
     let real = (0..all.len()).rev().filter(|at| !is_refuted(events, &all[*at], all.get(at + 1)));
-    real.take(count).map(|at| explain(events, &all[at])).collect()
+    real.take(count).map(|at| explain(events, &all[at], own)).collect()
 }
 
 /// Whether a node has only assumed an outage: its holder came back, and nothing had to be started.
@@ -196,7 +198,7 @@ fn begins_change(events: &[EventRecord], previous: usize, next: usize, is_runnin
         || pause_ms > REPORT_DELAY_MS && (is_of_other_instance || has_new_scores() || has_awaited_fencing())
 }
 
-fn explain(events: &[EventRecord], episode: &Episode) -> Change {
+fn explain(events: &[EventRecord], episode: &Episode, own: &str) -> Change {
     let (first, last) = (episode.events[0], episode.events[episode.events.len() - 1]);
     let mut steps = episode.events.clone();
     let cause = if is_failure(&events[first].details) {
@@ -205,13 +207,18 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
         Some(at)
     } else if let Some((at, reason)) = failed_track(events, episode) {
         steps.push(at);
-        let cause = format!("{}; {reason}", events[at].message());
-        return Change::new(events, steps, events[last].message().to_string(), cause);
+        let cause = (format!("{}; {reason}", events[at].message()), CauseKind::Event);
+        return Change::new(
+            (events, own),
+            steps,
+            (events[last].message().to_string(), Outcome::of(&events[last])),
+            cause,
+        );
     } else if let Some((install, node)) = lost_node(events, episode) {
         let evidence = evidence(events, install, node).unwrap_or(install);
         steps.extend(takeover_steps(events, (evidence, install, last), node));
         Some(evidence)
-    } else if matches!(&events[first].details, Event::Ordered { reason, .. } if is_logged_shutdown(reason)) {
+    } else if is_of_shutdown(&events[first]) {
         trigger(events, episode)
     } else {
         // One cause can lead to several moves in a row, as the nodes' checks report one by one.
@@ -233,9 +240,11 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
     };
     steps.extend(cause);
     let cause = match (cause, &events[first].details) {
-        (Some(at), _) => cause_text(events, at),
-        (None, Event::Ordered { reason, .. } | Event::ResourceNowhere { reason }) => reason.clone(),
-        (None, _) => NO_CAUSE.to_owned(),
+        (Some(at), _) => cause_of(events, at, own),
+        (None, Event::Ordered { reason, .. } | Event::ResourceNowhere { reason }) => {
+            (reason.clone(), CauseKind::Inferred)
+        }
+        (None, _) => ("no cause was recorded".to_owned(), CauseKind::Unrecorded),
     };
     // The stop after a failed start only cleans up.
     let since_start =
@@ -246,7 +255,7 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
     let end: &EventRecord = failed_starts.next().unwrap_or(&events[last]);
     let summary: String = match (&end.details, &end.resource) {
         (Event::ResourceNowhere { .. }, Some(name)) if !has_quorum(&events[..last]) => {
-            format!("this node has no quorum, and cannot know whether {name} runs elsewhere")
+            format!("{own} has no quorum, and cannot know whether {name} runs elsewhere")
         }
         (Event::ResourceNowhere { .. }, Some(name))
             if let Some(holder) =
@@ -256,7 +265,7 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
         }
         _ => end.message().to_string(),
     };
-    Change::new(events, steps, summary, cause)
+    Change::new((events, own), steps, (summary, Outcome::of(end)), cause)
 }
 
 /// Whether these events dispatch the fencing of a node, which neither succeeds nor is ended by the node's return.
@@ -276,7 +285,7 @@ fn nearest_cause(events: &[EventRecord], episode: &Episode) -> Option<usize> {
     };
     // After a command, a check may fail because an earlier member of the group has stopped. `failed_track` has found no reason that names it.
     let first: &EventRecord = &events[episode.events[0]];
-    let follows_command: bool = matches!(&first.details, Event::Ordered { reason, .. } if is_of_command(reason))
+    let follows_command: bool = is_of_command(first)
         && trigger.is_none_or(|at| matches!(events[at].details, Event::ConfigChanged { .. }));
     let is_consequence =
         |at: &usize| follows_command && ScriptEvent::of(&events[*at]) == Some(ScriptEvent::TrackFailed);
@@ -286,11 +295,14 @@ fn nearest_cause(events: &[EventRecord], episode: &Episode) -> Option<usize> {
         .or(trigger)
 }
 
-/// Whether an action's reason is a move, a ban, a drill, a standby or a stop that was asked for.
-fn is_of_command(reason: &str) -> bool {
-    let is_mark: bool =
-        [MOVE, BAN, "cli-", "drill"].iter().any(|prefix| reason.contains(&format!("(location {prefix}")));
-    is_mark || ["standby", "target_role", "stop_all_resources"].iter().any(|words| reason.contains(words))
+/// Whether an action is for a move, a ban, a drill, a standby or a stop that was asked for.
+fn is_of_command(record: &EventRecord) -> bool {
+    match motive_of(record) {
+        Some(ActionMotive::Location(name)) => {
+            [MOVE, BAN, "cli-", "drill"].iter().any(|prefix| name.starts_with(prefix))
+        }
+        motive => matches!(motive, Some(ActionMotive::Standby | ActionMotive::Stopped)),
+    }
 }
 
 /// The results of checks and the clean-ups, from `after` on, to which the event at `reaction` can be the response.
@@ -318,9 +330,11 @@ fn failed_track<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usi
         matches!(ScriptEvent::of(&events[*at]), Some(ScriptEvent::TrackFailed | ScriptEvent::PingFailed))
     });
     failures.filter(|at| events[*at].node == first.node).filter(is_near).find_map(|at| {
-        let (failure, _) = events[at].text.as_ref()?.split_once(" on ")?;
+        let motive = ActionMotive::Check(check_of(&events[at])?.to_owned());
         episode.events.iter().find_map(|step| match &events[*step].details {
-            Event::Ordered { reason, .. } if reason.contains(failure) => Some((at, reason.as_str())),
+            Event::Ordered { reason, .. } if motive_of(&events[*step]).as_ref() == Some(&motive) => {
+                Some((at, reason.as_str()))
+            }
             _ => None,
         })
     })
@@ -418,12 +432,12 @@ fn recent_graceful_restart(events: &[EventRecord], episode: &Episode) -> Option<
     )
 }
 
-/// Whether an action's reason, as any release logs it, is a node's shutdown.
+/// Whether an action is for a node's shutdown.
 ///
 /// A peer's shutdown becomes an event only after its resources have moved. The other events are the same as for a standby that is followed
 /// by a shutdown, so the log has no other evidence.
-fn is_logged_shutdown(reason: &str) -> bool {
-    ["is shutting down", "wants to leave"].iter().any(|ending| reason.ends_with(ending))
+fn is_of_shutdown(record: &EventRecord) -> bool {
+    motive_of(record) == Some(ActionMotive::Shutdown)
 }
 
 /// The shutdowns that can have caused a change. A node's peers learn of one only after its resources have stopped.
@@ -441,9 +455,9 @@ fn trigger(events: &[EventRecord], episode: &Episode) -> Option<usize> {
         |at: &usize| matches!(events[*at].details, Event::DaemonStopping | Event::DaemonStarted { .. });
     let last_of_daemon = (episode.after..episode.events[0]).rev().find(is_of_daemon);
     let own_shutdown = last_of_daemon.filter(|at| events[*at].details == Event::DaemonStopping);
-    if let Event::Ordered { reason, .. } = &first.details {
+    if let Event::Ordered { .. } = &first.details {
         let is_on_stopping_node = own_shutdown.is_some_and(|at| events[at].node == first.node);
-        if is_on_stopping_node || is_logged_shutdown(reason) {
+        if is_on_stopping_node || is_of_shutdown(first) {
             return own_shutdown;
         }
     }

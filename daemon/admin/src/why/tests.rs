@@ -1,7 +1,7 @@
 //! Logs of typical incidents, and the cause that must be found in each.
 
 use jiff::Timestamp;
-use ringbeat_control::{Event, EventRecord, Evidence};
+use ringbeat_control::{ActionMotive, Event, EventRecord, Evidence};
 use ringbeat_policy::plan;
 use ringbeat_policy::scene::{beginning, settle};
 
@@ -56,7 +56,12 @@ impl Log {
         self.at(
             ms,
             node,
-            Event::Ordered { action: action.to_owned(), target: None, reason: "equal scores".to_owned() },
+            Event::Ordered {
+                action: action.to_owned(),
+                target: None,
+                reason: "equal scores".to_owned(),
+                motive: Some(ActionMotive::Other),
+            },
         )
     }
 
@@ -66,11 +71,11 @@ impl Log {
 
     fn configure(&mut self, ms: u64) -> &mut Self {
         let (version, author, reason) = ("2.1.1".to_owned(), "root".to_owned(), "move web".to_owned());
-        self.at(ms, "n2", Event::ConfigChanged { version, author, reason })
+        self.at(ms, "n2", Event::ConfigChanged { version, author, reason, silence: None })
     }
 
     fn web(&self) -> Vec<Change> {
-        resource_changes(&self.0, &names(&["web"]), 9)
+        resource_changes(&self.0, &names(&["web"]), "n2", 9)
     }
 }
 
@@ -170,7 +175,7 @@ fn a_node_without_links_blames_itself() {
     );
     log.at(9003, "n2", Event::QuorumLost { rule: String::new(), votes: 1, expected: 3, needed: 2 });
     for node in ["n1", "n2"] {
-        assert!(node_changes(&log.0, node, "n2", 1)[0].cause.starts_with("all links of this node are down"));
+        assert!(node_changes(&log.0, node, "n2", 1)[0].cause.starts_with("all links of n2 are down"));
     }
 }
 
@@ -184,7 +189,16 @@ fn an_old_loss_or_restart_is_not_blamed_for_a_later_change() {
     log.at(5000, "n2", Event::DaemonStopping);
     log.at(6000, "n2", Event::DaemonStarted { version: "1".to_owned(), graceful: false });
     let reason = "n1 is shutting down".to_owned();
-    log.at(9000, "n1", Event::Ordered { action: "stop".to_owned(), target: None, reason: reason.clone() });
+    log.at(
+        9000,
+        "n1",
+        Event::Ordered {
+            action: "stop".to_owned(),
+            target: None,
+            reason: reason.clone(),
+            motive: Some(ActionMotive::Shutdown),
+        },
+    );
     assert_eq!(log.web()[0].cause, reason);
 }
 
@@ -203,10 +217,20 @@ fn the_planners_reason_for_a_peers_shutdown_is_recognised() {
     let desired = crate::stored::parse(text).expect("a configuration");
     let (_, mut status) = settle(&desired, beginning(["n1", "n2"]));
     status.nodes[0].leaving = true;
-    let reason = plan(&desired, &status).steps.remove(0).reason;
+    assert_eq!(plan(&desired, &status).steps[0].motive, ringbeat_policy::Motive::Shutdown);
+    let reason = "in any words".to_owned();
     let mut log = Log::new();
     log.configure(8900);
-    log.at(9000, "n1", Event::Ordered { action: "stop".to_owned(), target: None, reason: reason.clone() });
+    log.at(
+        9000,
+        "n1",
+        Event::Ordered {
+            action: "stop".to_owned(),
+            target: None,
+            reason: reason.clone(),
+            motive: Some(ActionMotive::Shutdown),
+        },
+    );
     assert_eq!(log.web()[0].cause, reason);
 }
 
@@ -215,7 +239,12 @@ fn quorum_gained() -> Event {
 }
 
 fn fence(node: &str) -> Event {
-    Event::Ordered { action: "fence".to_owned(), target: Some(node.to_owned()), reason: String::new() }
+    Event::Ordered {
+        action: "fence".to_owned(),
+        target: Some(node.to_owned()),
+        reason: String::new(),
+        motive: None,
+    }
 }
 
 fn failure(action: Option<&str>) -> Event {

@@ -34,7 +34,7 @@ impl Display for Message<'_> {
             Event::Handover { ms } => {
                 write!(f, "graceful restart announced: the daemon has {ms} ms to return")
             }
-            Event::ConfigChanged { version, author, reason } => {
+            Event::ConfigChanged { version, author, reason, .. } => {
                 write!(f, "{author} changed the cluster configuration to version {version}{}", Detail(reason))
             }
             Event::Reloaded { version, applied, needs_restart } => {
@@ -185,10 +185,10 @@ impl Display for Message<'_> {
                 write!(f, "{node} reaches the client network on {interface} again")
             }
 
-            Event::Ordered { action, target: Some(target), reason } if resource.is_empty() => {
+            Event::Ordered { action, target: Some(target), reason, .. } if resource.is_empty() => {
                 write!(f, "dispatched to {node}: {action} {target} ({reason})")
             }
-            Event::Ordered { action, target: Some(target), reason } => {
+            Event::Ordered { action, target: Some(target), reason, .. } => {
                 write!(f, "dispatched to {node}: {action} {target} for {resource} ({reason})")
             }
             Event::Ordered { action, reason, .. } if resource.is_empty() => {

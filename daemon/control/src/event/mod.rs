@@ -49,6 +49,34 @@ pub enum LinkUpCause {
     Damped,
 }
 
+/// What is behind a dispatched action, where the other events would not show it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ActionMotive {
+    /// The resource's node shuts down.
+    Shutdown,
+    /// It is in standby.
+    Standby,
+    /// `target_role` or `stop_all_resources` stops the resource.
+    Stopped,
+    /// This location constraint moves it.
+    Location(String),
+    /// One does because this track or ping check fails.
+    Check(String),
+    /// Anything else.
+    Other,
+}
+
+/// A change of the configuration by which the cluster begins or ends the silence of a benchmark.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SilenceMark {
+    /// This node is about to fall silent.
+    Begin(String),
+    /// It is back, or overdue.
+    End,
+}
+
 macro_rules! events {
     ($($variant:ident $({ $($field:ident: $type:ty),+ })? = $name:literal, $severity:ident, $meaning:literal, $advice:literal;)+) => {
         /// What happened. In JSON it is an object with `kind` and the fields.
@@ -99,7 +127,7 @@ events! {
         "This node's daemon began a clean shutdown.", "";
     Handover { ms: u32 } = "handover", Info,
         "A graceful restart of this node's daemon was announced.", "Restart the daemon within that time.";
-    ConfigChanged { version: String, author: String, reason: String } = "config_changed", Info,
+    ConfigChanged { version: String, author: String, reason: String, silence: Option<SilenceMark> } = "config_changed", Info,
         "The cluster configuration changed.", "";
     Reloaded { version: u64, applied: Vec<String>, needs_restart: Vec<String> } = "reloaded", Info,
         "This node's daemon read its node configuration again.", "";
@@ -202,7 +230,7 @@ events! {
     ClientNetworkRestored { interface: String } = "client_network_restored", Info,
         "A node that was cut off reaches the network of floating IPs again.", "";
 
-    Ordered { action: String, target: Option<String>, reason: String } = "ordered", Info,
+    Ordered { action: String, target: Option<String>, reason: String, motive: Option<ActionMotive> } = "ordered", Info,
         "The coordinator dispatched an action to a node.", "";
     ResourceStarted { from: Option<String> } = "resource_started", Info,
         "A resource started, possibly after running on another node.", "";

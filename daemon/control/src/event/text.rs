@@ -9,7 +9,7 @@ impl Event {
     pub fn text(&self, node: &str) -> Option<String> {
         let text = match self {
             Self::Handover { ms } => format!("this daemon may be away for {ms} ms"),
-            Self::ConfigChanged { version, author, reason } => format!("{version} by {author}: {reason}"),
+            Self::ConfigChanged { version, author, reason, .. } => format!("{version} by {author}: {reason}"),
             Self::Keys { used, accepted } if accepted.is_empty() => format!("uses {used}"),
             Self::Keys { used, accepted } => format!("uses {used}, accepts {}", accepted.join(" and ")),
             Self::LinkUp { cause: LinkUpCause::First } => "first".to_owned(),
@@ -58,8 +58,10 @@ impl Event {
             Self::AddressConflict { mac } => {
                 format!("{mac} says that it has this address; it is not fought over")
             }
-            Self::Ordered { action, target: Some(target), reason } => format!("{action} {target}: {reason}"),
-            Self::Ordered { action, target: None, reason } => format!("{action}: {reason}"),
+            Self::Ordered { action, target: Some(target), reason, .. } => {
+                format!("{action} {target}: {reason}")
+            }
+            Self::Ordered { action, target: None, reason, .. } => format!("{action}: {reason}"),
             Self::ResourceStarted { from: Some(from) } => format!("it was on {from}"),
             Self::ResourceFailed { action, reason, .. } => {
                 format!("{} has failed: {reason}", action.as_deref().unwrap_or("it"))

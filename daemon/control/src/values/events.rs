@@ -36,6 +36,9 @@ pub struct EventRecord {
     /// The resource that it is about, with the number of its copy.
     #[serde(default)]
     pub resource: Option<String>,
+    /// The track or ping check that it is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
     /// What speaks for it.
     pub evidence: Evidence,
     /// More words, on one line.

@@ -50,6 +50,9 @@ pub struct ProbeOrder {
     pub node: String,
     /// By ARP, and not by ping.
     pub is_arp: bool,
+    /// By connections to this port, and by neither of those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tcp_port: Option<u16>,
     /// The time between two probes.
     pub interval_us: u64,
 }
@@ -106,8 +109,8 @@ impl HistorySpan {
         self.ring().0 * self.ring().1 as u32
     }
 
-    /// The shortest one that covers so many seconds, or else the longest.
-    pub fn covering(seconds: u32) -> Self {
-        Self::ALL.into_iter().find(|span| span.seconds() >= seconds).unwrap_or(Self::Day)
+    /// The longest one of which so many seconds of data fill a quarter, or else the shortest.
+    pub fn fitting(seconds: u32) -> Self {
+        Self::ALL.into_iter().rfind(|span| span.seconds() / 4 <= seconds).unwrap_or(Self::Minutes)
     }
 }

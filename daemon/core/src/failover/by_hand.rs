@@ -147,6 +147,7 @@ impl Wishes {
 
 fn order_fencing(context: &NodeContext, outputs: &mut OutputQueue, slot: u8, reason: String) {
     let order = Order {
+        motive: None,
         slot: context.config.own,
         task: Task::Fence,
         key: None,

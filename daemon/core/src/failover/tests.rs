@@ -672,6 +672,7 @@ fn who_has_more_to_lose_gets_time_to_fence() {
 fn orders_are_cut_where_nothing_waits_on_its_node() {
     let key = |name: &str| Key { resource: name.to_string(), copy: None };
     let order = |name: &str, task, after| super::message::Order {
+        motive: None,
         slot: 0,
         task,
         key: Some(key(name)),

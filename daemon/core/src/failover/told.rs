@@ -1,7 +1,7 @@
 //! What is written into the journal: the same at all members, but for the plans, which only the coordinator knows.
 
 use ringbeat_common::view::View;
-use ringbeat_policy::plan::Task;
+use ringbeat_policy::plan::{Motive, Task};
 
 use super::message::Key;
 
@@ -46,6 +46,8 @@ pub enum Told {
         target: Option<u8>,
         /// Why.
         reason: String,
+        /// The same, for programs. None if a member runs release 0.5.0.
+        motive: Option<Motive>,
     },
     /// A resource has started.
     Started {

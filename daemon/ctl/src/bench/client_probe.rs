@@ -18,7 +18,7 @@ const CANDIDATES_MAX: usize = 3;
 pub(crate) struct ProbeFacts {
     pub(crate) node: String,
     pub(crate) address: IpAddr,
-    /// `ping` or `arp`.
+    /// `ping`, `arp` or `tcp`.
     pub(crate) method: &'static str,
     pub(crate) interval_ms: f64,
 }
@@ -40,18 +40,18 @@ impl<'a> ClientProbe<'a> {
         cluster: Cluster<'a>,
         address: Option<IpAddr>,
         candidates: &[String],
-        interval_us: u64,
+        (interval_us, tcp_port): (u64, Option<u16>),
     ) -> Result<Self, Failure> {
         let mut probe = Self { cluster, address, order: None, obstacle: None, unanswered: None };
         let mut obstacle: String =
             if address.is_some() { "no node is left that is not involved" } else { "no floating IP moves" }
                 .to_owned();
-        let methods = [false, true]
-            .into_iter()
-            .filter(|is_arp| address.is_some_and(|address| address.is_ipv4() || !is_arp));
+        let methods = [false, true].into_iter().filter(|is_arp| {
+            address.is_some_and(|address| !is_arp || address.is_ipv4() && tcp_port.is_none())
+        });
         for is_arp in methods {
             for node in candidates.iter().take(CANDIDATES_MAX) {
-                probe.order = Some(ProbeOrder { node: node.clone(), is_arp, interval_us });
+                probe.order = Some(ProbeOrder { node: node.clone(), is_arp, tcp_port, interval_us });
                 let Err(why) = probe.arm()? else {
                     probe.unanswered = None;
                     return Ok(probe);
@@ -60,7 +60,11 @@ impl<'a> ClientProbe<'a> {
                     probe.unanswered = Some(node.clone());
                 }
                 if !is_arp {
-                    obstacle = format!("{node} cannot ping the address: {why}");
+                    let attempt: String = tcp_port.map_or_else(
+                        || "ping the address".to_owned(),
+                        |port| format!("connect to port {port}"),
+                    );
+                    obstacle = format!("{node} cannot {attempt}: {why}");
                 }
             }
         }
@@ -85,7 +89,11 @@ impl<'a> ClientProbe<'a> {
 
     pub(crate) fn facts(&self) -> Option<ProbeFacts> {
         let (address, order) = self.address.zip(self.order.as_ref())?;
-        let method: &str = if order.is_arp { "arp" } else { "ping" };
+        let method: &str = match order.tcp_port {
+            Some(_) => "tcp",
+            None if order.is_arp => "arp",
+            None => "ping",
+        };
         Some(ProbeFacts {
             node: order.node.clone(),
             address,

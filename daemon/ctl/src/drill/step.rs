@@ -178,7 +178,7 @@ impl DrillStep {
             cluster.client().ok()?.peers().ok()?.into_iter().map(|peer| peer.name).collect();
         let involved = [self.homes.get(name), self.destinations.get(name), Some(&self.node)];
         bystanders.retain(|node| !involved.contains(&Some(node)));
-        ClientProbe::start(cluster, Some(address), &bystanders, PROBE_INTERVAL_US).ok()
+        ClientProbe::start(cluster, Some(address), &bystanders, (PROBE_INTERVAL_US, None)).ok()
     }
 
     /// Takes the client's figures. Returns where the address has not answered, if the probe has found that.

@@ -132,6 +132,7 @@ pub(crate) fn remark(resource: &ResourceSnapshot) -> String {
     let unwell =
         resource.instances.iter().filter(|it| !it.ok).min_by_key(|it| (it.next.is_none(), it.node.is_some()));
     parts.extend(unwell.map(|instance| match (&instance.next, &instance.node) {
+        (Some(next), Some(node)) if instance.reason.is_empty() => format!("{node}: {next}"),
         (Some(next), Some(node)) => format!("{node}: {next}; {}", instance.reason),
         _ => instance.reason.clone(),
     }));

@@ -4,7 +4,7 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use ringbeat_policy::plan::Task;
+use ringbeat_policy::plan::{Motive, Task};
 
 use super::codec::Wire;
 use super::key::Key;
@@ -37,6 +37,8 @@ pub(crate) struct Order {
     /// Of a start: by that desired state fencing keeps it single.
     pub(crate) is_unleased: bool,
     pub(crate) reason: String,
+    /// None from a ring that speaks a version without it. Only the list in a message carries it.
+    pub(crate) motive: Option<Motive>,
 }
 
 impl Wire for Order {
@@ -71,6 +73,7 @@ impl Wire for Order {
             address: Wire::take(bytes)?,
             is_unleased: Wire::take(bytes)?,
             reason: Wire::take(bytes)?,
+            motive: None,
         };
         if order.task == Task::Probe {
             order.is_final_probe = std::mem::take(&mut order.is_preferred);
@@ -79,6 +82,31 @@ impl Wire for Order {
             order.stays_off = std::mem::take(&mut order.is_unleased);
         }
         Some(order)
+    }
+}
+
+impl Wire for Motive {
+    fn put(&self, bytes: &mut BytesMut) {
+        match self {
+            Self::Other => 0_u8.put(bytes),
+            Self::Shutdown => 1_u8.put(bytes),
+            Self::Standby => 2_u8.put(bytes),
+            Self::Stopped => 3_u8.put(bytes),
+            Self::Location(name) => (4_u8, name.clone()).put(bytes),
+            Self::Check(name) => (5_u8, name.clone()).put(bytes),
+        }
+    }
+
+    fn take(bytes: &mut Bytes) -> Option<Self> {
+        Some(match u8::take(bytes)? {
+            0 => Self::Other,
+            1 => Self::Shutdown,
+            2 => Self::Standby,
+            3 => Self::Stopped,
+            4 => Self::Location(Wire::take(bytes)?),
+            5 => Self::Check(Wire::take(bytes)?),
+            _ => return None,
+        })
     }
 }
 

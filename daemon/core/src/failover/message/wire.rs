@@ -4,7 +4,8 @@
 //! byte 0   32        byte 1   the version that the ring speaks        bytes 2..26   the view that it is meant for
 //! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come, and where to;
 //!          from version 5 on also its hard error; from version 7 on, for each node in it, when it may have rejoined;
-//!          from version 8 on, after each hard error, whether the record is stale, and whether the resource may arrive
+//!          from version 8 on, after each hard error, whether the record is stale, and whether the resource may arrive;
+//!          from version 9 on, after a list of orders, the motive of each
 //! ```
 //! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](ringbeat_cluster::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
@@ -26,6 +27,8 @@ use super::standby::StandbyPlan;
 const MARK: u8 = 32;
 /// From this version on records have their marks of staleness. Only files have an earlier one.
 pub(super) const MARKS: u8 = 8;
+/// From this version on orders have their motives.
+const MOTIVES: u8 = 9;
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_failover(bytes: &[u8]) -> bool {
@@ -208,6 +211,9 @@ impl Message {
             Self::Orders(orders) => {
                 bytes.put_u8(1);
                 orders.put(&mut bytes);
+                for order in orders.iter().filter(|_| protocol >= MOTIVES) {
+                    order.motive.put(&mut bytes);
+                }
             }
             Self::Update(heard, update) => {
                 bytes.put_u8(2);
@@ -309,7 +315,13 @@ impl Message {
                 }
                 Self::Report { is_last, facts }
             }
-            1 => Self::Orders(Vec::take(bytes)?),
+            1 => {
+                let mut orders: Vec<Order> = Vec::take(bytes)?;
+                for order in orders.iter_mut().filter(|_| protocol >= MOTIVES) {
+                    order.motive = Wire::take(bytes)?;
+                }
+                Self::Orders(orders)
+            }
             2 => {
                 let (heard, mut update) = (u64::take(bytes)?, Update::take(bytes)?);
                 take_additions(&mut update.record, protocol, bytes)?;
@@ -437,6 +449,7 @@ mod tests {
             Fact::Losses(6, Losses { serial: 9, count: 2, last: Some(Moment(8)) }),
         ];
         let order = |task| Order {
+            motive: None,
             slot: 1,
             task,
             key: Some(key.clone()),

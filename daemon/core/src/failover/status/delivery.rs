@@ -2,7 +2,7 @@
 
 use ringbeat_common::view::View;
 use ringbeat_policy::desired::Role;
-use ringbeat_policy::plan::Task;
+use ringbeat_policy::plan::{Motive, Task};
 
 use super::ClusterStatus;
 use super::book::stale::{RoutineUpdate, mark_refreshed};
@@ -223,7 +223,14 @@ impl ClusterStatus {
             let holder = context.config.peers.get(&holder).map_or("its node", |peer| &peer.name);
             let (key, reason) =
                 (Some(Key::of(&resource)), format!("{holder} is lost; the failover was prepared"));
-            let told = Told::Ordered { slot, task: Task::Start, key, target: None, reason };
+            let told = Told::Ordered {
+                slot,
+                task: Task::Start,
+                key,
+                target: None,
+                reason,
+                motive: Some(Motive::Other),
+            };
             self.events.push_back(StatusEvent::Told(told));
         }
     }

@@ -36,6 +36,7 @@ impl Journal {
             key: order.key.clone(),
             target: has_target.then_some(order.target),
             reason: order.reason.clone(),
+            motive: order.motive.clone(),
         })
     }
 

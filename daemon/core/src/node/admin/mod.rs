@@ -50,7 +50,5 @@ pub use self::progress::{
 pub(crate) use self::recovery::RecoveryPlan;
 pub(crate) use self::resource_reload::ResourceReloads;
 pub use self::resource_reload::{ReloadError, ReloadOrder, ReloadResults};
-pub use self::silence::{
-    SILENCE_END_REASON, SILENCE_MAX_MS, SILENCE_REASON, plan_silence, silence_protection_ms,
-};
+pub use self::silence::{SILENCE_MAX_MS, plan_silence, silence_protection_ms};
 pub(crate) use self::takeover::withheld;

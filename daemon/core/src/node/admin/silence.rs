@@ -29,10 +29,6 @@ use crate::node::messages::SilenceOrder;
 const MS: u64 = 1_000_000;
 /// The longest silence, in ms.
 pub const SILENCE_MAX_MS: u32 = 30_000;
-/// The node's name follows this in the reason of the change that begins a silence.
-pub const SILENCE_REASON: &str = "a benchmark silences ";
-/// The same for the changes after it.
-pub const SILENCE_END_REASON: &str = "a benchmark has tested ";
 /// The view has to be this old. Absences that follow each other within a second add up, by any clock.
 const CALM_NS: u64 = 1300 * MS;
 /// The node gives up if the view has not been calm by then.

@@ -13,7 +13,7 @@ use ringbeat_policy::desired::{Desired, Memory, Notes, OperationKind, OperationP
 use ringbeat_policy::status::HardError;
 
 use crate::failover::{Ended, Key, Version};
-use crate::node::admin::{Requester, SILENCE_END_REASON, SILENCE_REASON};
+use crate::node::admin::Requester;
 
 /// The longest wait for the disks, in ns. Clients of the control socket wait no longer either.
 const WAIT_NS: u64 = 4_000_000_000;
@@ -273,11 +273,11 @@ fn phase_reason(operation: &StoredOperation) -> String {
             format!("a drill has tested {name} on {node}, and restores the placement")
         }
         OperationKind::DrillFencing => format!("a drill tests the fencing of {node}"),
-        OperationKind::Silence(_) if operation.is_silencing() => format!("{SILENCE_REASON}{node}"),
+        OperationKind::Silence(_) if operation.is_silencing() => format!("a benchmark silences {node}"),
         OperationKind::Silence(_) if operation.phase == OperationPhase::Requested => {
             format!("a benchmark of {node} begins")
         }
-        OperationKind::Silence(_) => format!("{SILENCE_END_REASON}{node}, and restores the placement"),
+        OperationKind::Silence(_) => format!("a benchmark has tested {node}, and restores the placement"),
         OperationKind::RestartResource(name) => format!("the restart of {name}"),
         OperationKind::Move { name, .. } => format!("the move of {name} to {node}"),
     }

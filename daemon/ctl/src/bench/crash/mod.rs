@@ -12,6 +12,7 @@ use clap::Args;
 use ringbeat_admin::measure::FailureStamps;
 use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::span::Span;
+use ringbeat_cluster::protocol;
 use ringbeat_control::admin::{Operation, OperationCause, OperationReport, OperationState};
 use ringbeat_policy::scene::holders;
 
@@ -27,6 +28,8 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::operation::{self, OperationChannel as _, catch_interrupts};
 
+/// Each probe is a connection that the service has to accept.
+const TCP_INTERVAL_MIN_US: u64 = 5000;
 /// One run takes no longer: a silence, the node's return, and the move back.
 const RUN_TIMEOUT: Duration = Duration::from_secs(180);
 /// For the resources that are ordered after the moved ones, and for the monitors that follow a start.
@@ -45,6 +48,9 @@ pub(super) struct CrashOptions {
     /// Length of each silence, 30s at most [default: two timeouts and 300ms]
     #[arg(long, value_name = "TIME")]
     silence: Option<Span>,
+    /// Measure the service: connect to this port of the floating IP, and do not ping it
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    tcp: Option<u16>,
     /// Only show the plan
     #[arg(long)]
     check: bool,
@@ -61,6 +67,10 @@ pub(super) fn run(cluster: Cluster<'_>, options: &CrashOptions) -> Result<Exit, 
     }
     let earlier: Vec<Series> = options.report.prepare()?;
     let plan: CrashPlan = CrashPlan::new(cluster, options)?;
+    // A daemon of 0.5.0 would ping instead.
+    if options.tcp.is_some() && cluster.client()?.status()?.ring.protocol < protocol::TYPED_REQUESTS.into() {
+        return Err(refusal("--tcp needs this release on all nodes", "finish the rolling upgrade"));
+    }
     let limit: Option<Duration> = time_limit(options.runs, options.duration);
     let preview: String = plan.text(options.runs, limit);
     if options.check {
@@ -76,7 +86,14 @@ pub(super) fn run(cluster: Cluster<'_>, options: &CrashOptions) -> Result<Exit, 
         ));
     }
     let (is_interrupted, hosts) = (catch_interrupts()?, HostWatch::begin(&cluster));
-    let probe = ClientProbe::start(cluster, plan.address, &plan.bystanders, plan.probe_interval_us())?;
+    let probing = (plan.probe_interval_us().max(options.tcp.map_or(0, |_| TCP_INTERVAL_MIN_US)), options.tcp);
+    let probe = ClientProbe::start(cluster, plan.address, &plan.bystanders, probing)?;
+    if let (Some(_), Some(why)) = (options.tcp, &probe.obstacle) {
+        return Err(refusal(
+            format!("the service cannot be probed: {why}"),
+            "check the port and the firewalls; nothing was changed",
+        ));
+    }
     let (live, began) = (LiveFigures::new(), Instant::now());
     let (mut runs, mut failure): (Vec<RunStages>, Option<Failure>) = (Vec::new(), None);
     loop {

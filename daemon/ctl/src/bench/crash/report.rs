@@ -13,7 +13,7 @@ use crate::table::Column::{Left, Right};
 type Stage = fn(&RunStages) -> Option<f64>;
 
 /// The name of each figure of a run in a table and as a key.
-const STAGES: [(&str, &str, Stage); 7] = [
+const STAGES: [(&str, &str, Stage); 8] = [
     ("detection", "detection_ms", |run| run.detection_ms),
     ("new view", "view_ms", |run| run.view_ms),
     ("lease", "lease_ms", |run| run.lease_ms),
@@ -21,6 +21,8 @@ const STAGES: [(&str, &str, Stage); 7] = [
     ("first answer", "first_answer_ms", |run| run.first_answer_ms),
     ("outage at the client", "outage_ms", |run| run.outage_ms),
     ("outage of the move back", "return_outage_ms", |run| run.return_outage_ms),
+    // Last, so that the other columns of a CSV file keep their places.
+    ("start of the services", "service_start_ms", |run| run.service_start_ms),
 ];
 
 /// The result, as `-o json` prints it.
@@ -199,6 +201,7 @@ mod tests {
             view_ms: after(0.25),
             lease_ms: after(5.0),
             announcement_ms: after(5.25),
+            service_start_ms: after(9.0),
             first_answer_ms: after(5.5),
             outage_ms: after(5.5),
             return_outage_ms: Some(1.25),

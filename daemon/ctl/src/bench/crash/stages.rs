@@ -17,6 +17,8 @@ pub(super) struct RunStages {
     pub(super) view_ms: Option<f64>,
     pub(super) lease_ms: Option<f64>,
     pub(super) announcement_ms: Option<f64>,
+    /// The last start of the other resources that move.
+    pub(super) service_start_ms: Option<f64>,
     /// At the prober.
     pub(super) first_answer_ms: Option<f64>,
     /// The sum of the prober's gaps during the silence. Unlike the others it needs no second clock.
@@ -53,6 +55,9 @@ impl RunStages {
             announcement_ms: within(node, node.announced_ns),
             ..Self::default()
         };
+        let services =
+            node.starts.iter().filter(|(name, _)| *name != plan.resource && plan.moved.contains(name));
+        run.service_start_ms = within(node, services.map(|(_, stamp_ns)| *stamp_ns).max());
         if let Some(client) =
             prober.filter(|prober| prober != successor).and_then(|prober| stamps.get(prober))
         {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringbeat_policy::desired::Action;
-use ringbeat_policy::plan::{Step, Task};
+use ringbeat_policy::plan::{Motive, Step, Task};
 
 use super::{ORDERS_MAX, Progress, Transition};
 use crate::failover::catalogue::Catalogue;
@@ -29,6 +29,7 @@ pub(super) fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &C
         address: None,
         is_unleased: false,
         reason: step.reason.clone(),
+        motive: Some(step.motive.clone()),
     }
 }
 
@@ -50,6 +51,7 @@ pub(super) fn extra_probe(
         return None;
     }
     let step = Step {
+        motive: Motive::Other,
         task: Task::Probe,
         resource: Some(key.resource.clone()),
         copy: key.copy,
