@@ -4,8 +4,6 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ringbeat_adapters::report::FailoverSample;
-use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_cluster::state::{Change, Entry, History, Outcome, ProposeError, StoreCondition};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
@@ -20,6 +18,8 @@ use ringbeat_core::node::controller::{CheckResult, ClaimResult};
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::reload::ReloadRefusal;
+use ringbeat_failover_node::report::FailoverSample;
+use ringbeat_failover_node::scripts::ScriptNotice;
 use ringbeat_health::watch::PortAnswers;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use ringbeat_policy::desired::Alert;
@@ -148,9 +148,9 @@ pub enum FailoverMessage {
     /// The running notify script of this resource has ended.
     ScriptEnded { resource: String, script: String, result: Result<(), String> },
     /// A repeated check of this machine has a new result.
-    Obstacles(ringbeat_adapters::health::Obstacles),
+    Obstacles(ringbeat_failover_node::health::Obstacles),
     /// What the other engine has on this node during a trial.
-    Observed(ringbeat_adapters::trial::Observation),
+    Observed(ringbeat_failover_node::trial::Observation),
     /// The former engine on this node has changed.
     Engine(EngineState),
     /// A host step of an unfinished takeover has ended.

@@ -71,7 +71,7 @@ impl Cluster<'_> {
     /// Changes a configuration as the planner sees it during the view's operations, and warns of those.
     pub(crate) fn apply_operations(&self, view: &ClusterView, desired: &mut Desired) {
         for operation in view.report.operations.iter().filter(|operation| operation.holds_resources) {
-            ringbeat_adapters::operations::overlay(operation, desired);
+            ringbeat_failover_node::operations::overlay(operation, desired);
             if self.output.is_text() {
                 self.output.warn(&operation.line());
             }
@@ -86,7 +86,7 @@ impl ViewSource for DaemonSource {
 
     fn failover(&mut self) -> Result<(FailoverReport, Option<Status>), Failure> {
         let answer = self.0.failover()?;
-        let status = ringbeat_adapters::released_status::read(&answer).map_err(|error| {
+        let status = ringbeat_failover_node::released_status::read(&answer).map_err(|error| {
             ClientError::NotUnderstood { source: serde_json::Error::custom(error.message()) }
         })?;
         Ok((answer, status))

@@ -75,7 +75,7 @@ fn desired(socket: &Path) -> Option<Desired> {
 /// The status of the resources, once all members have reported.
 fn status(socket: &Path) -> Option<Status> {
     let report = Client::connect(socket).ok()?.failover().ok()?;
-    ringbeat_adapters::released_status::read(&report).ok()?
+    ringbeat_failover_node::released_status::read(&report).ok()?
 }
 
 fn ask_cluster(

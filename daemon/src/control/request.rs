@@ -1,9 +1,9 @@
 //! A line of the control socket as a typed request.
 
-use ringbeat_adapters::{legacy, members};
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{ErrorReply, Request, parse_request};
 use ringbeat_core::failover::inspection::MemberRequest;
+use ringbeat_failover_node::{legacy, members};
 
 pub(crate) enum ClientRequest {
     /// For all members, which answer with findings.

@@ -9,7 +9,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringbeat_adapters::members;
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::admin::{AdminAction, Operation, OperationReport};
 use ringbeat_control::{
@@ -19,6 +18,7 @@ use ringbeat_control::{
 };
 use ringbeat_core::failover::inspection::MemberRequest;
 use ringbeat_core::node::messages::ToController;
+use ringbeat_failover_node::members;
 use ringbeat_mailbox::{Mailbox, Sender, TrySendError, Wake, mailbox};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

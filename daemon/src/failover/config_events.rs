@@ -1,8 +1,8 @@
 //! What the event stream needs to know about a committed cluster configuration.
 
-use ringbeat_adapters::events::config_change;
 use ringbeat_cluster::state::{Entry, Place};
 use ringbeat_control::Event;
+use ringbeat_failover_node::events::config_change;
 use ringbeat_policy::desired::Desired;
 
 use crate::control::state::version;

@@ -7,11 +7,11 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use ringbeat_adapters::node::EngineOrder;
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::former_engine::TakeoverFiles;
 use ringbeat_cluster::state::{Change, Entry};
 use ringbeat_core::node::admin::takeover::{EngineKind, EngineState, LocalStep, TakeoverStage};
+use ringbeat_failover_node::node::EngineOrder;
 use ringbeat_policy::desired::{Desired, Migration, MigrationPhase, Notes};
 
 use crate::messages::{FailoverDoor, FailoverMessage};

@@ -1,7 +1,7 @@
 //! Whether the nodes could carry out a state that somebody wants: this node's part, and the answer to whoever has asked here.
 //!
 //! Deliberately not here: who is asked, and for how long he is waited for (`ringbeat_core::failover::inspection`), and what is looked
-//! at ([`ringbeat_adapters::looks`]).
+//! at ([`ringbeat_failover_node::looks`]).
 
 mod checker;
 mod conflicts;
@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ringbeat_adapters::node::{FailoverNode, NodeInput};
-use ringbeat_adapters::{legacy, members};
 use ringbeat_cluster::protocol;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, MeasureRequest, code};
 use ringbeat_core::failover::inspection::{Finding, MemberQuery, MemberRequest, Question, StartTest};
+use ringbeat_failover_node::node::{FailoverNode, NodeInput};
+use ringbeat_failover_node::{legacy, members};
 use ringbeat_policy::desired::Desired;
 
 use self::checker::CheckThreads;

@@ -1,4 +1,4 @@
-//! Failover's thread: it does the I/O of `ringbeat_adapters::node::FailoverNode`.
+//! Failover's thread: it does the I/O of `ringbeat_failover_node::node::FailoverNode`.
 //!
 //! A plan may take a tenth of a second and an agent an hour, so neither the main loop nor the ring waits for this thread.
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use ringbeat_adapters::trial::Observation;
 use ringbeat_core::node::controller::place_of;
+use ringbeat_failover_node::trial::Observation;
 use ringbeat_policy::desired::{Desired, Kind, Role};
 use roxmltree::Document;
 

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-pub(super) use ringbeat_adapters::node::Reading;
 use ringbeat_admin::stored::{self, in_part};
+pub(super) use ringbeat_failover_node::node::Reading;
 use ringbeat_policy::desired::{Desired, Notes};
 
 use crate::ring::protocol::unknown;

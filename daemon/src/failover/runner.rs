@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use ringbeat_adapters::known::known;
-use ringbeat_adapters::orders::care_of;
 use ringbeat_agents::{
     Agents, Care, Order, Settings, ShutdownOrder, SliceGate, Tree, is_unit_gated, send_reload_signal,
 };
@@ -15,6 +13,8 @@ use ringbeat_core::failover::{Act, Key, Version};
 use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::controller::{AttributeRefusal, Controller};
 use ringbeat_core::node::restart::LeftResource;
+use ringbeat_failover_node::known::known;
+use ringbeat_failover_node::orders::care_of;
 use ringbeat_policy::desired::{Desired, Kind, Resource, Value};
 use ringbeat_policy::plan::Task;
 

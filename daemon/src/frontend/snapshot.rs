@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringbeat_adapters::report::FailoverSample;
 use ringbeat_admin::readiness::ReadinessCache;
 use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs};
 use ringbeat_admin::stored;
@@ -15,6 +14,7 @@ use ringbeat_cluster::state::Place;
 use ringbeat_control::{
     ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
 };
+use ringbeat_failover_node::report::FailoverSample;
 use ringbeat_policy::desired::{Desired, Notes};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, mpsc, oneshot};

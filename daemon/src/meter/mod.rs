@@ -13,10 +13,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use ringbeat_adapters::members::measure;
 use ringbeat_config::Config;
 use ringbeat_control::{FindingReport, InspectionReport, MeasureRequest};
 use ringbeat_core::failover::inspection::Finding;
+use ringbeat_failover_node::members::measure;
 use serde::Serialize;
 use tokio::sync::{Mutex, oneshot};
 

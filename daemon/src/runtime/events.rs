@@ -1,13 +1,13 @@
 //! Writes the events of the machines to the journal.
 
-use ringbeat_adapters::events::EventNames;
-use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_cluster::detector::{Detector, LinkTimes};
 use ringbeat_cluster::told::Told;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::{Event, EventRecord, ScriptEvent, ViewReport};
 use ringbeat_core::failover;
+use ringbeat_failover_node::events::EventNames;
+use ringbeat_failover_node::scripts::ScriptNotice;
 use ringbeat_health::{Fault, FaultKind};
 
 use crate::frontend::journal::Journal;

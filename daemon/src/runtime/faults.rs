@@ -1,12 +1,12 @@
 //! The main loop as an observer. It lists faults as values, and sends each change to the set in the failover thread.
 
-use ringbeat_adapters::health::Obstacles;
 use ringbeat_admin::silence::{LAST_LINK_MS, PHASE_MAX_MS, silence_mark};
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_cluster::protocol::Versions;
 use ringbeat_cluster::quorum::Takeover;
 use ringbeat_config::Cipher;
 use ringbeat_control::{Event, QuorumChange, Realtime, RingReport, SilenceMark, incarnation_text};
+use ringbeat_failover_node::health::Obstacles;
 use ringbeat_health::watch::{LinkPort, LinkWatch, RejectionWatch};
 use ringbeat_health::{Fault, FaultKind, Observer};
 

@@ -572,7 +572,7 @@ impl Runtime {
                     self.links.send(to, &bytes, is_routine, &self.supervisor);
                 }
                 addresses::Output::Connectivity { slot, interface, is_cut_off } => {
-                    let event = ringbeat_adapters::client_networks::event(interface, is_cut_off);
+                    let event = ringbeat_failover_node::client_networks::event(interface, is_cut_off);
                     self.events.journal.tell(self.events.record_of(slot, event, boot_ns()));
                 }
                 addresses::Output::Event { address, event, stamp_ns } => {

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_adapters::client_networks;
-use ringbeat_adapters::operations;
 use ringbeat_admin::readiness::MembershipFacts;
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_common::drops::Drop;
@@ -17,6 +15,8 @@ use ringbeat_control::{
     ViewReport, Votes, code, incarnation_text,
 };
 use ringbeat_core::node::admin::{RestartObstacle, change_progress};
+use ringbeat_failover_node::client_networks;
+use ringbeat_failover_node::operations;
 use ringbeat_health::watch::edge_state;
 
 use super::Runtime;

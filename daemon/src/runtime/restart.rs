@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use ringbeat_adapters::operations::restart_obstacle;
 use ringbeat_control::Event;
 use ringbeat_core::node::admin::{RestartConditions, RestartObstacle, RestartStep};
 use ringbeat_core::node::supervisor::Input;
+use ringbeat_failover_node::operations::restart_obstacle;
 
 use ringbeat_mailbox::{RecvTimeoutError, mailbox};
 

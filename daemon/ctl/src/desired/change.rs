@@ -479,7 +479,7 @@ impl Outcome {
         }
         let mut desired = view.desired()?.clone();
         for operation in &view.report.operations {
-            ringbeat_adapters::operations::overlay(operation, &mut desired);
+            ringbeat_failover_node::operations::overlay(operation, &mut desired);
         }
         let status = view.status.as_ref();
         let mut resources = status.map(|status| rows(&desired, status)).unwrap_or_default();

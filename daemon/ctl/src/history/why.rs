@@ -60,7 +60,7 @@ struct Answer<'a> {
 impl Answer<'_> {
     /// This node's own `events` count where the members cannot be asked, and where they reach further back than their answers.
     fn search(&mut self, query: &HistoryQuery, events: &[EventRecord], members: Option<&Cluster<'_>>) {
-        let request = ringbeat_adapters::members::history_action(query.clone());
+        let request = ringbeat_failover_node::members::history_action(query.clone());
         let report = members
             .and_then(|it| it.client().ok()?.admin::<ringbeat_control::InspectionReport>(&request).ok())
             .unwrap_or_default();

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use ringbeat_adapters::node::{NodeInput, NodeOutput, Reading, StoredHistory};
-use ringbeat_adapters::trial::Observation;
 use ringbeat_agents::Code;
 use ringbeat_cluster::state::Entry;
 use ringbeat_control::Event;
@@ -15,6 +13,8 @@ use ringbeat_core::node::floating::{self, AddressOptions};
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
+use ringbeat_failover_node::node::{NodeInput, NodeOutput, Reading, StoredHistory};
+use ringbeat_failover_node::trial::Observation;
 use ringbeat_policy::desired::{Desired, Role};
 use ringbeat_policy::plan::Task;
 

@@ -1,10 +1,10 @@
 //! What people do to the cluster, and what becomes of processes by themselves.
 
-use ringbeat_adapters::node::NodeInput;
 use ringbeat_cluster::state::Record;
 use ringbeat_core::failover::Input;
 use ringbeat_core::node::admin::{AdminRequest, HostAction, RecoveryCause};
 use ringbeat_core::node::supervisor;
+use ringbeat_failover_node::node::NodeInput;
 use ringbeat_policy::desired::Action;
 
 use crate::world::controller::Job;

@@ -4,8 +4,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
 use std::path::PathBuf;
 
-use ringbeat_adapters::node::NodeOutput;
 use ringbeat_core::node::messages::{ToReplication, ToSupervisor};
+use ringbeat_failover_node::node::NodeOutput;
 
 use crate::runner;
 

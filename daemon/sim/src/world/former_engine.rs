@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use ringbeat_adapters::node::NodeInput;
 use ringbeat_cluster::slots::bits;
 use ringbeat_core::failover::Key;
 use ringbeat_core::node::admin::takeover::{EngineKind, EngineState, LocalStep, TakeoverStage};
 use ringbeat_core::node::floating::{Input, Report};
+use ringbeat_failover_node::node::NodeInput;
 use ringbeat_policy::desired::Role;
 
 use super::agents::Process;

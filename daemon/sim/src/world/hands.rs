@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ringbeat_adapters::node::{JobOwner, NodeInput, StoredHistory};
 use ringbeat_agents::{Attribute, AttributeCall, Report, Scope};
 use ringbeat_core::failover::{Act, Ended, Key, StoredAbsence};
 use ringbeat_core::node::floating::{self, inherited};
 use ringbeat_core::node::messages::AddressOrder;
 use ringbeat_core::node::restart::{Inheritance, LeftResource, RestartState};
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
+use ringbeat_failover_node::node::{JobOwner, NodeInput, StoredHistory};
 use ringbeat_policy::desired::{Action, Desired, Fence, Kind, NotifyState};
 use ringbeat_policy::plan::Task;
 

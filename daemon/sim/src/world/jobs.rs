@@ -1,9 +1,9 @@
 //! The agents' thread: it takes the jobs of the failover thread, and reports their outcomes.
 
-use ringbeat_adapters::node::{JobOwner, NodeInput};
 use ringbeat_agents::{Action, Agent, Check, Code, Order, Outcome, Report};
 use ringbeat_core::failover::{Ended, Key};
 use ringbeat_core::node::controller::CheckResult;
+use ringbeat_failover_node::node::{JobOwner, NodeInput};
 
 use super::plan::MS;
 use super::promises::operations;

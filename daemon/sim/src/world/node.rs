@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use ringbeat_adapters::node::FailoverNode;
 use ringbeat_agents::Order;
 use ringbeat_cluster::detector::{self, Damping};
 use ringbeat_cluster::handshake;
@@ -30,6 +29,7 @@ use ringbeat_core::node::restart::{RestartState, RunningState};
 use ringbeat_core::node::supervisor::{
     self, EarlierLeases, Handover, Input, PreviousConfig, Startup, Supervisor, WatchdogConfig,
 };
+use ringbeat_failover_node::node::FailoverNode;
 use ringbeat_policy::desired::Desired;
 
 use super::controller::Job;

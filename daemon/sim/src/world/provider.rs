@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use ringbeat_adapters::node::NodeInput;
 use ringbeat_core::node::controller::{ClaimResult, ClaimRun};
+use ringbeat_failover_node::node::NodeInput;
 use ringbeat_policy::desired::Action;
 
 use super::plan::MS;

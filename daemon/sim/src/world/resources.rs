@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_adapters::node::NodeInput;
 use ringbeat_cluster::membership::electorate::Electorate;
 use ringbeat_core::failover::Act;
 use ringbeat_core::node::admin::HostAction;
+use ringbeat_failover_node::node::NodeInput;
 
 use super::administrator::Administrator;
 use super::database::Database;

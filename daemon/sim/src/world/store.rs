@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ringbeat_adapters::node::NodeInput;
 use ringbeat_cluster::membership;
 use ringbeat_cluster::state::{Change, Entry, Origin, Outcome, Place, Record, Standing};
 use ringbeat_common::view::View;
@@ -11,6 +10,7 @@ use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::messages::ToController;
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
+use ringbeat_failover_node::node::NodeInput;
 use ringbeat_policy::desired::Notes;
 
 use super::controller::Job;

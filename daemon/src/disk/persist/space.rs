@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
-use ringbeat_adapters::health::Obstacles;
 use ringbeat_config::Config;
 use ringbeat_core::node::state_files::DurableFile;
+use ringbeat_failover_node::health::Obstacles;
 use ringbeat_health::watch::WRITE_INTERVAL_NS;
 
 use super::StateFile;

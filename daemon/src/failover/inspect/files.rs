@@ -5,11 +5,11 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 
 use ipnet::IpNet;
-use ringbeat_adapters::looks::error;
-use ringbeat_adapters::orders::agent_of;
 use ringbeat_admin::inspection::{MISSING_FILE, MISSING_INTERFACE};
 use ringbeat_core::failover::inspection::Finding;
 use ringbeat_core::node::controller::place_of;
+use ringbeat_failover_node::looks::error;
+use ringbeat_failover_node::orders::agent_of;
 use ringbeat_policy::desired::{Desired, Fence, Kind, Resource};
 
 use crate::failover::Host;

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use ringbeat_adapters::health::Obstacles;
-use ringbeat_adapters::orders::agent_of;
 use ringbeat_admin::resource_index::{ResourceIndex, predecessors};
 use ringbeat_agents::listeners::ServicePorts;
 use ringbeat_agents::{Agent, ShippedAgent, check_access, check_account};
 use ringbeat_core::node::controller::place_of;
 use ringbeat_core::node::floating::RoutingEntry;
+use ringbeat_failover_node::health::Obstacles;
+use ringbeat_failover_node::orders::agent_of;
 use ringbeat_policy::desired::{Desired, Kind, NotifyState, Resource, Route, is_link_local};
 
 use super::files::{file, program_at, taken, ungated};

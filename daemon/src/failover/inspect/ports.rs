@@ -5,10 +5,10 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt as _;
 
-use ringbeat_adapters::orders::agent_of;
 use ringbeat_agents::listeners::{ListenPort, ListenSocket, ServicePorts, listen_sockets};
 use ringbeat_agents::{Agent, Check, Tree};
 use ringbeat_core::failover::Key;
+use ringbeat_failover_node::orders::agent_of;
 use ringbeat_policy::desired::{Desired, Kind, Resource};
 
 use crate::failover::Host;

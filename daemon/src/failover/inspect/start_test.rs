@@ -5,9 +5,9 @@ use std::future::pending;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use ringbeat_adapters::looks::error;
 use ringbeat_core::failover::inspection::{Finding, StartTest};
 use ringbeat_core::node::controller::Controller;
+use ringbeat_failover_node::looks::error;
 use ringbeat_policy::desired::{Desired, ProviderClaim};
 use tokio::task::LocalSet;
 

@@ -26,7 +26,7 @@ const MODULES: [(LogSubsystem, &[&str]); 6] = [
         &[
             "ringbeatd::failover",
             "ringbeatd::address",
-            "ringbeat_adapters",
+            "ringbeat_failover_node",
             "ringbeat_agents",
             "ringbeat_core::failover",
             "ringbeat_core::node::controller",

@@ -56,7 +56,7 @@ pub(crate) fn stays(lab: &Lab, node: &Option<String>) -> Result<()> {
 
 pub(crate) fn report(node: &Node<'_>) -> Result<(FailoverReport, Option<Status>)> {
     let answer = client(node)?.failover()?;
-    let status = ringbeat_adapters::released_status::read(&answer)?;
+    let status = ringbeat_failover_node::released_status::read(&answer)?;
     Ok((answer, status))
 }
 

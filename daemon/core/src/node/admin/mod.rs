@@ -13,7 +13,7 @@
 //! | `daemon_restart` | graceful restart | none | the main loop |
 //! | `node_change` | adding and removing nodes | the node configurations, and `electorate` | the main loop |
 //!
-//! These types are internal and may grow. `ringbeat-adapters` converts them for the control socket.
+//! These types are internal and may grow. `ringbeat-failover-node` converts them for the control socket.
 
 mod cluster;
 mod daemon_restart;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ringbeat_adapters::operations::SAFER_TESTS;
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_control::admin::{AdminAction, Operation};
 use ringbeat_control::{ClusterSnapshot, HealthLevel};
 use ringbeat_core::node::admin::{RefusalReason, SILENCE_MAX_MS, plan_silence, silence_protection_ms};
+use ringbeat_failover_node::operations::SAFER_TESTS;
 use ringbeat_policy::desired::{Desired, Fence, OperationKind, StoredOperation};
 use ringbeat_policy::scene::holders;
 use serde::Serialize;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ringbeat_adapters::node::NodeInput;
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_cluster::state::Standing;
 use ringbeat_core::failover::Key;
+use ringbeat_failover_node::node::NodeInput;
 use ringbeat_policy::Score;
 use ringbeat_policy::desired::{Desired, Location, Node};
 

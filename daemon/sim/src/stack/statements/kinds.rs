@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ringbeat_adapters::health::Obstacles;
-use ringbeat_adapters::node::NodeInput;
 use ringbeat_admin::snapshot::metrics;
 use ringbeat_control::{Event, HealthLevel};
 use ringbeat_core::mutation::Mutation;
+use ringbeat_failover_node::health::Obstacles;
+use ringbeat_failover_node::node::NodeInput;
 use ringbeat_health::{Fault, FaultKind, FaultLevel, FaultScope, Observer};
 
 use super::IncidentHistory;

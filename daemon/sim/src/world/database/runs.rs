@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ringbeat_adapters::node::{JobOwner, NodeInput};
 use ringbeat_agents::{Attribute, AttributeCall, Report, Scope};
 use ringbeat_core::failover::{Act, Key};
+use ringbeat_failover_node::node::{JobOwner, NodeInput};
 use ringbeat_policy::desired::{Action, Notes, Role};
 use ringbeat_policy::plan::Task;
 use ringbeat_policy::status::{NodeState, Status};

@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_adapters::client_networks;
-use ringbeat_adapters::operations::store_state;
-use ringbeat_adapters::report::FailoverSample;
 use ringbeat_admin::doctor::{self, Finding, Health, NodeCheck};
 use ringbeat_admin::readiness::MembershipFacts;
 use ringbeat_admin::snapshot::{self, NodeSample, SnapshotInputs, witness};
@@ -15,6 +12,9 @@ use ringbeat_control::{
     InspectionReport, LeaseReport, LinkReport, LinkState, Mode, PeerReport, PeerStanding, Quantiles,
     QuorumNode, QuorumReport, Realtime, RingReport, RingState, StateReport, Stats, Status, Votes,
 };
+use ringbeat_failover_node::client_networks;
+use ringbeat_failover_node::operations::store_state;
+use ringbeat_failover_node::report::FailoverSample;
 use ringbeat_health::watch::edge_state;
 
 use crate::world::plan::{MS, US};

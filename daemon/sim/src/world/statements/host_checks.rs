@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringbeat_adapters::health::Obstacles;
-use ringbeat_adapters::node::NodeInput;
 use ringbeat_agents::{Code, Exit, Report};
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_core::failover::Key;
+use ringbeat_failover_node::health::Obstacles;
+use ringbeat_failover_node::node::NodeInput;
 use ringbeat_health::Observer;
 use ringbeat_health::watch::PortAnswers;
 use ringbeat_health::watch::{LinkPort, REPORT_INTERVAL_NS, WRITE_INTERVAL_NS};

@@ -8,8 +8,6 @@ mod host_checks;
 
 use std::collections::BTreeMap;
 
-use ringbeat_adapters::events::{EventNames, config_change};
-use ringbeat_adapters::node::NodeOutput;
 use ringbeat_admin::event_log;
 use ringbeat_admin::readiness::ReadinessCache;
 use ringbeat_admin::snapshot::EventCounter;
@@ -17,6 +15,8 @@ use ringbeat_cluster::membership::{self, choice::bits};
 use ringbeat_cluster::state::Entry;
 use ringbeat_control::{Event, EventRecord};
 use ringbeat_core::node::supervisor::Output;
+use ringbeat_failover_node::events::{EventNames, config_change};
+use ringbeat_failover_node::node::NodeOutput;
 use ringbeat_health::watch::LinkWatch;
 use ringbeat_health::watch::StallWatch;
 use ringbeat_policy::desired::Desired;
