@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::{HealthLevel, Problem};
 
-use crate::{Fault, FaultKind, FaultLevel};
+use crate::{Fault, FaultKind, FaultLevel, FaultScope};
 
 /// A problem lists at most this many names, so that it stays one line.
 const NAMES_MAX: usize = 5;
@@ -126,9 +126,10 @@ fn problem(key: LineKey, line: ProblemLine, own: &str) -> Problem {
     let LineKey { kind, level, is_acknowledged, sentence } = key;
     let mut items: Vec<(String, usize)> = line.items.into_iter().collect();
     items.sort_by_key(|(_, position)| *position);
+    // A fault of a host has the same line on all nodes.
     let text: String = if !items.is_empty() {
         format!("{sentence}: {}", short_list(items.iter().map(|(item, _)| item)))
-    } else if line.nodes.iter().eq([own]) {
+    } else if kind.row().scope != FaultScope::Host {
         sentence
     } else {
         format!("on {}: {sentence}", short_list(line.nodes.iter()))

@@ -16,7 +16,7 @@ pub struct FailoverReport {
     pub coordinator: Option<String>,
     /// The version of the desired state that is carried out.
     pub version: Option<String>,
-    /// What is true, as the text that `ringbeat simulate failover --status` reads; none while members have still to report.
+    /// What is true, as TOML; none while members have still to report.
     /// Its fields are those of 0.5.0; later ones are in [`StatusDetails`](crate::StatusDetails).
     pub status: Option<String>,
     /// What this node is doing, the oldest first.

@@ -47,12 +47,7 @@ fn every_kind_begins_and_ends_on_a_peer_and_a_witness() {
             world.tell_failover(0, NodeInput::Obstacles(Obstacles::Faults(Observer::Daemon, faults)));
             world.run_for_statements((u64::from(is_due) * kind.row().delay_s * 1100 + 300) * MS);
             for slot in askers {
-                // The node itself names no node in a line that only it has.
-                let [in_mon, others @ ..] = is_shown(&mut world, slot, &fault);
-                assert!(
-                    others == [is_due; 2] && (in_mon == is_due || slot == 0),
-                    "{kind:?} on n{slot}: {in_mon}, {others:?}"
-                );
+                assert_eq!(is_shown(&mut world, slot, &fault), [is_due; 3], "{kind:?} on n{slot}");
             }
         }
         let is_of_fault =
