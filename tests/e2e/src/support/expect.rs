@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use ringbeat_control::{
-    Client, EdgeReport, EdgeState, Event, EventRecord, LinkReport, PeerReport, PeerStanding, Status,
+    Client, EdgeReport, EdgeState, EventRecord, LinkReport, PeerReport, PeerStanding, Status,
 };
 use ringbeat_lab::{
     Lab, LabSpec, Node,
@@ -152,17 +152,12 @@ pub(crate) fn name(event: &EventRecord) -> String {
     }
 }
 
-/// Whether an event of this kind is about views, the lease or an address: those follow from what happens to links and
+/// Whether an event of this kind is about views, the lease, an address or a fault: those follow from what happens to links and
 /// peers, and have tests of their own.
 pub(crate) fn is_of_views(kind: &str) -> bool {
-    let about = ["lease_", "gate_", "address_", "ring_", "quorum_", "daemon_"];
+    let about = ["lease_", "gate_", "address_", "ring_", "quorum_", "daemon_", "fault_"];
     matches!(kind, "announce" | "install" | "config_changed")
         || about.iter().any(|about| kind.starts_with(about))
-}
-
-/// Such a fault repeats the detector's events, which the caller judges.
-fn is_of_link_fault(event: &EventRecord) -> bool {
-    matches!(&event.details, Event::FaultBegan { fault, .. } | Event::FaultEnded { fault, .. } if fault.starts_with("link_"))
 }
 
 /// The other nodes, as the node's daemon sees them.
@@ -218,7 +213,7 @@ impl Ear {
             let name = name(event);
             if let Some(at) = left.iter().position(|wanted| *wanted == name) {
                 left.swap_remove(at);
-            } else if !self.is_passing(event) && !is_of_views(&event.kind) && !is_of_link_fault(event) {
+            } else if !self.is_passing(event) && !is_of_views(&event.kind) {
                 ensure!(allowed.contains(&name.as_str()), "{} told {name:?}, too: {}", self.node, self.all());
             }
         }
