@@ -180,7 +180,7 @@ impl Desk {
 
     /// An order has come back over the ring. What needs no answer is done with it.
     pub(super) fn ordered(&mut self, order: &Order) {
-        self.sent.retain(|sent| sent != order);
+        self.sent.retain(|sent| !order.is_delivery_of(sent));
         if matches!(order.task, Task::Monitor(_) | Task::EndMonitor(_) | Task::Release) {
             self.finish(order.slot, order.key.as_ref(), order.task);
         }

@@ -41,6 +41,15 @@ pub(crate) struct Order {
     pub(crate) motive: Option<Motive>,
 }
 
+impl Order {
+    /// Whether this is `sent` as the ring has delivered it, which may have dropped the motive.
+    pub(crate) fn is_delivery_of(&self, sent: &Self) -> bool {
+        // The first test spares the copy for all other orders of a large plan.
+        (self.slot, self.task, &self.key) == (sent.slot, sent.task, &sent.key)
+            && *self == Self { motive: self.motive.clone(), ..sent.clone() }
+    }
+}
+
 impl Wire for Order {
     fn put(&self, bytes: &mut BytesMut) {
         self.slot.put(bytes);
