@@ -74,7 +74,10 @@ fn is_detached(agent: &str, replica: &Instance, status: &Status) -> bool {
             state.is_some_and(|state| state.to_string() == "DISCONNECT")
         }
         // PAF gives a negative score to a replica that is not connected, has not caught up, or lags by more than `maxlag`.
-        "pgsqlms" => replica.promotion_score.is_some_and(|score| score.value() < 0),
+        // Ringbeat's agents give one to a replica that is not connected or loads its data.
+        "pgsqlms" | "ringbeat:redis" | "ringbeat:mariadb" => {
+            replica.promotion_score.is_some_and(|score| score.value() < 0)
+        }
         _ => false,
     }
 }

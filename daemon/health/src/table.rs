@@ -160,6 +160,14 @@ crate::kind::fault_table! {
         "HTTP is off: cannot listen on {subject}: {detail}; fix http.listen and restart ringbeatd",
         "The daemon serves no metrics, because it cannot listen on its port.",
         "`ss -tlpn` shows which process has the port";
+    ThreadFailed = "thread_failed", Warning, Host, "daemon";
+        "cannot {subject} any more: {detail}",
+        "A thread of the daemon has ended with an error.",
+        "write a report with `ringbeat report`, and restart ringbeatd there";
+    NameUnresolved = "name_unresolved", Notice, Host, "links";
+        "the host name {subject} does not resolve, so its last address, if any, is used",
+        "A node cannot look up a host name of `ringbeat.toml`, and would not notice a new address.",
+        "check the name and the DNS servers with `getent hosts` there";
     AlertFailing = "alert_failing", Warning, Host, "alerts";
         "the script of alert {subject} fails: {detail}",
         "The last run of an alert's script has failed. This ends with its next success, or a change of the alert.",

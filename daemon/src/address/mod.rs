@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use ringbeat_core::node::floating::{Command, Report};
+use ringbeat_health::{Fault, FaultKind};
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use thiserror::Error;
 
@@ -80,7 +81,9 @@ impl AddressThread {
         std::thread::Builder::new().name("ringbeat-address".to_owned()).spawn(move || {
             enter();
             if let Err(error) = runtime.block_on(Worker::run(table, &reporter, inbox)) {
-                tracing::error!(%error, "cannot manage floating IPs any more; restart ringbeatd");
+                crate::faults::raise(
+                    Fault::new(FaultKind::ThreadFailed).about("manage floating IPs").with(error),
+                );
                 reporter.send(Report::Exited);
             }
         })?;

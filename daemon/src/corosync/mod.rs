@@ -19,6 +19,7 @@ use ringbeat_corosync::channel::{QuorumVerdict, ServerEnd, Update, UpdateSender}
 use ringbeat_corosync::{
     Command, CommandError, Engine, ListenError, Listeners, Server, ServerSetup, Statistics,
 };
+use ringbeat_health::{Fault, FaultKind};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::Notify;
 
@@ -80,7 +81,9 @@ impl CorosyncService {
             };
             match Server::new(setup, engine) {
                 Ok(server) => server.run(),
-                Err(error) => tracing::error!(%error, "cannot serve Corosync's clients"),
+                Err(error) => crate::faults::raise(
+                    Fault::new(FaultKind::ThreadFailed).about("serve Corosync's clients").with(error),
+                ),
             }
         })?;
         Ok(Self { updates, verdict: None, has_clients, _alias: alias.ok() })

@@ -12,9 +12,11 @@ use std::{fs, io, thread};
 
 use arc_swap::ArcSwap;
 use ringbeat_config::{Config, NodeAddress};
+use ringbeat_health::{Fault, FaultKind};
+use ringbeat_mailbox::Wake;
 
 use crate::disk::persist::StateFile;
-use ringbeat_mailbox::Wake;
+use crate::faults::FaultObserver;
 
 /// Between two lookups of a name that has an answer.
 const REFRESH: Duration = Duration::from_secs(10);
@@ -69,9 +71,11 @@ impl HostResolver {
 
     fn run(&self, wake: &Wake) {
         let (mut refresh_at, mut failing) = (Instant::now(), BTreeSet::new());
+        let observer = FaultObserver::default();
         loop {
             let is_refresh = Instant::now() >= refresh_at;
-            for name in self.names.load_full().iter() {
+            let names: Arc<BTreeSet<String>> = self.names.load_full();
+            for name in names.iter() {
                 if !is_refresh && self.answers().contains_key(name) {
                     continue;
                 }
@@ -86,6 +90,9 @@ impl HostResolver {
                     Err(_) => {}
                 }
             }
+            observer.report(
+                failing.intersection(&names).map(|name| Fault::new(FaultKind::NameUnresolved).about(name)),
+            );
             if is_refresh {
                 refresh_at = Instant::now() + REFRESH;
             }

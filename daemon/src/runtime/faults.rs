@@ -8,7 +8,7 @@ use ringbeat_config::Cipher;
 use ringbeat_control::{Event, QuorumChange, Realtime, RingReport, SilenceMark, incarnation_text};
 use ringbeat_failover_node::health::Obstacles;
 use ringbeat_health::watch::{LinkPort, LinkWatch, RejectionWatch};
-use ringbeat_health::{Fault, FaultKind, Observer};
+use ringbeat_health::{Fault, FaultKind, FaultLevel, Observer};
 
 use super::{IDLE_AFTER_NS, Runtime};
 use crate::address::wire::mac_text;
@@ -37,7 +37,10 @@ impl Runtime {
         if let Some(peers) = self.faults.links.ring_ports.poll(&self.supervisor, self.now_ns) {
             self.threads.ring.send(RingMessage::CheckPorts(peers));
         }
-        if self.now_ns < self.active_ns + IDLE_AFTER_NS || self.now_ns >= self.faults.check_at_ns {
+        // The end of a fault is to be seen at once, or it would be reported although it did not last for its delay.
+        let is_active: bool = self.now_ns < self.active_ns + IDLE_AFTER_NS
+            || self.faults.daemon_faults.iter().any(|fault| fault.kind.row().level >= FaultLevel::Warning);
+        if is_active || self.now_ns >= self.faults.check_at_ns {
             self.share_faults();
         } else {
             self.share_link_faults();
