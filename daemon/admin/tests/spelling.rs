@@ -161,6 +161,7 @@ fn an_unclear_value_is_refused_with_its_line_and_cause() {
         ("grace_period_ms = yes", "syntax error: duplicate key"),
         ("batch_limit\u{a0}= 1", "a special space, U+00A0"),
         ("stonith_action = \u{201c}off\u{201d}", "a typographic quote"),
+        ("```toml", "a Markdown code fence"),
         ("[[resource]]", "the key `name` is missing in `resource`"),
         ("[resource]", "must be a list of tables, [[resource]]"),
     ] {

@@ -253,7 +253,7 @@ impl ConfigError {
                 |near| format!("did you mean `{near}`? the keys of this table are: {}", known.join(", ")),
             ),
             Self::MissingKey { key, .. } if key == "cluster" => {
-                "start the file with [cluster] and its name".into()
+                "start ringbeat.toml with [cluster] and its name; a cluster configuration needs a [[resource]] or another table".into()
             }
             Self::MissingKey { key, .. } => format!("add a line `{key} = …` to this table"),
             Self::WrongType { expected, .. } => format!("write {expected} here"),

@@ -85,10 +85,13 @@ pub fn read<T: DeserializeOwned>(text: &str) -> Result<Reading<'_, T>, ReadError
     Ok(Reading { value, rewrites: file.rewrites.into_inner(), toml })
 }
 
-/// Names a character that was pasted from a web page or a word processor, because it looks like a correct one.
+/// Names what was pasted along from a web page or a word processor: a code fence, or a character that looks like a correct one.
 fn syntax_message(text: &str, error: &toml::de::Error) -> String {
     let (before, after) = error.span().and_then(|span| text.split_at_checked(span.start)).unwrap_or_default();
     let line = [before.rsplit('\n').next(), after.split('\n').next()].into_iter().flatten();
+    if line.clone().any(|part| part.trim_start().starts_with("```")) {
+        return "this line is a Markdown code fence; remove it, and the one that closes it".to_owned();
+    }
     let lookalike = line.flat_map(str::chars).find_map(|char| match char {
         '\u{2018}'..='\u{201e}' => Some((char, "a typographic quote", "\"")),
         '\u{2010}'..='\u{2015}' | '\u{2212}' => Some((char, "a typographic dash", "-")),

@@ -95,6 +95,8 @@ pub(crate) fn run(output: Output, verb: &NodeChangeVerb) -> Result<Exit, Failure
             plan.notes.push(FENCING_NOTE.to_owned());
         }
         plan.notes.extend(plan::constraint_note(&desired, &change.next));
+        let present: Vec<&str> = change.members[0].0.config.nodes().iter().map(|node| node.name()).collect();
+        plan.notes.extend(plan::parameter_note(&desired, &present, &change.next));
     }
     output.narrate(|_| plan.render());
     if !request.common.check {

@@ -273,11 +273,43 @@ pub(super) fn constraint_note(desired: &Desired, next: &Config) -> Option<String
     })
 }
 
+/// Names the parameters, such as `node_list` of pgsql, that list a node of `present` which is not in `next`.
+pub(super) fn parameter_note(desired: &Desired, present: &[&str], next: &Config) -> Option<String> {
+    let is_gone =
+        |word: &&str| present.contains(word) && next.nodes().iter().all(|node| node.name() != *word);
+    let mut stale: Vec<String> = Vec::new();
+    for resource in &desired.resources {
+        for (key, value) in &resource.parameters {
+            let text: String = value.to_string();
+            let mut words = text.split(|char: char| char.is_whitespace() || ",;:=".contains(char));
+            stale.extend(words.find(is_gone).map(|node| format!("{key} of {} ({node})", resource.name)));
+        }
+    }
+    (!stale.is_empty()).then(|| {
+        format!(
+            "these parameters name a node that is not in the new list: {}; change them with `ringbeat resource set`",
+            stale.join(", ")
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use ringbeat_control::QuorumNode;
 
     use super::*;
+
+    #[test]
+    fn parameters_that_name_a_removed_node_are_listed() {
+        let desired = toml::from_str(
+            "resource = [{ name = 'db', kind = 'ocf', parameters = { node_list = 'n1 old', data = '/old', peers = 'n1,older' } }]",
+        )
+        .unwrap();
+        let next = Config::parse(Config::example(), "test", Some("n1")).unwrap();
+        let note = parameter_note(&desired, &["n1", "old"], &next).unwrap();
+        assert!(note.contains(": node_list of db (old);"), "{note}");
+        assert_eq!(parameter_note(&desired, &["n1"], &next), None);
+    }
 
     #[test]
     fn a_removal_must_leave_the_expected_quorum() {

@@ -41,7 +41,10 @@ pub(crate) struct TimeoutOptions {
 
 /// Reads a timeout or a profile on a command line.
 pub(crate) fn parse_timing(text: &str) -> Result<Timing, &'static str> {
-    Timing::named(text).ok_or("use a time from 1ms to 2s with its unit, or metal, fast, lan or wan")
+    Timing::named(text).ok_or(
+        "use a time from 1ms to 2s with its unit, or metal, fast, lan or wan; for a longer one, set interval_us and count \
+         in ringbeat.toml, and for a longer wait before fencing, the property grace_period_ms",
+    )
 }
 
 /// The result, as `-o json` prints it.

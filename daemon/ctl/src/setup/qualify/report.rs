@@ -176,7 +176,16 @@ impl QualifyReport {
                 let change: Option<Timing> =
                     Timing::step_above(timeout_ms).filter(|_| timeout_ms != configured_ms);
                 let advice: String = change
-                    .map(|timing| format!("\nTo use it, run {}.", timing.command()))
+                    .map(|timing| {
+                        if timeout_ms > configured_ms {
+                            return format!("\nTo use it, run {}.", timing.command());
+                        }
+                        format!(
+                            "\nSo short a run misses rare stalls, above all in virtual machines. Before you run {},\n\
+                             measure under peak load with `ringbeat tune --duration 10m`.",
+                            timing.command()
+                        )
+                    })
                     .unwrap_or_default();
                 format!(
                     "Shortest supported timeout: {timeout_ms} ms, by {seconds} s of measurement; configured: {configured_ms} ms.{advice}"
