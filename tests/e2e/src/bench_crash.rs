@@ -169,7 +169,8 @@ fn measures(ctx: &mut Ctx) -> Result<()> {
         ensure!(report["probe"]["node"] != "n2" && report["probe"]["node"] != run["successor"], "{report}");
     }
     ctx.step("Ctrl-C keeps the result, and no tool takes the failures for faults");
-    let command = site.await_silence(|| spawn(&n1, "bench crash --runs 1000 --yes --csv /run/runs.csv"))?;
+    let command =
+        site.await_silence(|| spawn(&n1, "bench crash --runs 1000 --silence 1s --yes --csv /run/runs.csv"))?;
     shell(&n1, "pkill -INT -x ringbeat")?;
     let text = finish(command, 0)?;
     ensure!(

@@ -87,7 +87,7 @@ fn check_problems(snapshot: &ClusterSnapshot, model: &Model, is_witness: bool) -
     let findings = cluster_findings(snapshot, None);
     let named: BTreeSet<&str> = findings
         .iter()
-        .filter(|finding| finding.health != Health::Good)
+        .filter(|finding| finding.check == "nodes" && finding.health != Health::Good)
         .filter_map(|finding| finding.found.split(' ').next())
         .collect();
     for (index, power) in model.nodes.iter().enumerate() {
