@@ -409,7 +409,7 @@ crate::kind::fault_table! {
         "Pacemaker should run on this daemon, and has ended, cannot start, or is being stopped.",
         "read Pacemaker's log on that node";
     PacemakerOverlap = "pacemaker_overlap" as "daemon_warning", Warning, Host, "pacemaker";
-        "{detail}",
+        "{subject}",
         "Ringbeat and Pacemaker manage the same thing.",
         "keep it in one of the two";
 }

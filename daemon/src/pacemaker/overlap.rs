@@ -99,7 +99,9 @@ impl SharedState {
             if compared != Some(file) {
                 compared = Some(file);
                 self.faults.report(
-                    self.compare(&ours).iter().map(|text| Fault::new(FaultKind::PacemakerOverlap).with(text)),
+                    self.compare(&ours)
+                        .iter()
+                        .map(|text| Fault::new(FaultKind::PacemakerOverlap).about(text)),
                 );
             }
             std::thread::sleep(INTERVAL);
