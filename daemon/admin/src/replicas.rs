@@ -69,8 +69,7 @@ fn is_detached(agent: &str, replica: &Instance, status: &Status) -> bool {
         // Its score does not tell, because a healthy asynchronous replica has -INFINITY too.
         "pgsql" => {
             let node = status.nodes.iter().find(|node| node.name == replica.node);
-            let state =
-                node.and_then(|node| node.attributes.get(&format!("{}-data-status", replica.resource)));
+            let state = node.and_then(|node| node.notes.get(&format!("{}-data-status", replica.resource)));
             state.is_some_and(|state| state.to_string() == "DISCONNECT")
         }
         // PAF gives a negative score to a replica that is not connected, has not caught up, or lags by more than `maxlag`.
@@ -114,7 +113,7 @@ mod tests {
                 toml::from_str(&format!("resource = [{{ name = 'db', kind = 'ocf', agent = '{agent}' }}]"))
                     .unwrap();
             let status = toml::from_str(&format!(
-                "node = [{{ name = 'a' }}, {{ name = 'b', attributes = {{ db-data-status = 'DISCONNECT' }} }}, {{ name = 'c' }}]
+                "node = [{{ name = 'a' }}, {{ name = 'b', notes = {{ db-data-status = 'DISCONNECT' }} }}, {{ name = 'c' }}]
                  instance = [{{ resource = 'db', node = 'a', role = '{role}' }},
                      {{ resource = 'db', node = 'b', role = 'unpromoted', promotion_score = 990 }},
                      {{ resource = 'db', node = 'c', role = 'unpromoted', promotion_score = -1000 }}]"

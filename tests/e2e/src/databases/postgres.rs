@@ -130,6 +130,19 @@ impl Postgres {
         })
     }
 
+    /// A replica's server runs on, but takes no more of the log. `mon` has to say so for as long as that lasts.
+    fn detach_replica(&self) -> Result<()> {
+        let [primary, _, replica] = self.replicating()?;
+        for (signal, is_detached) in [("STOP", true), ("CONT", false)] {
+            self.cluster.shell(replica, true, &format!("pkill -{signal} -f '^postgres: .*walreceiver'"))?;
+            wait_for(SERVER, &format!("mon follows SIG{signal} of the receiver on {replica}"), || {
+                let text: String = self.cluster.shell(primary, true, "ringbeat mon -1 || true")?;
+                Ok(text.contains(&format!("replica does not replicate: db on {replica}")) == is_detached)
+            })?;
+        }
+        Ok(())
+    }
+
     fn crash(&self) -> Result<()> {
         let [primary, ..] = self.replicating()?;
         self.crash_primary(primary)
@@ -247,11 +260,17 @@ fn connections(cluster: &Cluster) -> String {
 }
 
 pub(super) fn pgsql(ctx: &mut Ctx) -> Result<()> {
-    Postgres::new(ctx, false)?.run(&[Postgres::crash, Postgres::switch_over, Postgres::restart])
+    Postgres::new(ctx, false)?.run(&[
+        Postgres::detach_replica,
+        Postgres::crash,
+        Postgres::switch_over,
+        Postgres::restart,
+    ])
 }
 
 pub(super) fn paf(ctx: &mut Ctx) -> Result<()> {
     Postgres::new(ctx, true)?.run(&[
+        Postgres::detach_replica,
         Postgres::crash,
         Postgres::crash_during_logins,
         Postgres::switch_over,
