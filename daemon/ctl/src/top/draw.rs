@@ -12,7 +12,7 @@ use crate::terminal::{Emphasis, Row};
 const ROWS_PER_PROBLEM: usize = 12;
 
 pub(super) fn rows(model: &mut TopModel, width: usize, height: usize) -> Vec<Row> {
-    let mut rows: Vec<Row> = header(model, (height / ROWS_PER_PROBLEM).max(1));
+    let mut rows: Vec<Row> = header(model, width, (height / ROWS_PER_PROBLEM).max(1));
     // The verdict stays in view above a dialog.
     let below: usize = height.saturating_sub(1);
     match &mut model.dialog {
@@ -45,7 +45,7 @@ pub(super) fn rows(model: &mut TopModel, width: usize, height: usize) -> Vec<Row
     rows
 }
 
-fn header(model: &TopModel, problems_max: usize) -> Vec<Row> {
+fn header(model: &TopModel, width: usize, problems_max: usize) -> Vec<Row> {
     let snapshot = &model.cluster.snapshot;
     let (status, time) = (&snapshot.status, words::local_time(snapshot.time_ms, "%H:%M:%S"));
     let verdict: Row = match &model.error {
@@ -69,10 +69,9 @@ fn header(model: &TopModel, problems_max: usize) -> Vec<Row> {
         let tone: Tone = if problem.severity == HealthLevel::Critical { Tone::Bad } else { Tone::Warning };
         let more: usize =
             if position + 1 == problems_max { snapshot.problems.len() - problems_max } else { 0 };
-        rows.push(
-            Row::of(if more == 0 { "* ".to_owned() } else { format!("* (+{more} more) ") })
-                .toned(tone, &problem.text),
-        );
+        let bullet: String = if more == 0 { "* ".to_owned() } else { format!("* (+{more} more) ") };
+        let text: String = lists::shortened(&problem.text, width.saturating_sub(bullet.len()));
+        rows.push(Row::of(bullet).toned(tone, &text));
     }
     rows
 }

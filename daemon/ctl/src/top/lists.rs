@@ -110,7 +110,7 @@ pub(super) fn events(model: &TopModel, width: usize) -> PaneContent {
 }
 
 /// Cuts after the last whole word that fits, and marks the cut.
-fn shortened(text: &str, columns: usize) -> String {
+pub(super) fn shortened(text: &str, columns: usize) -> String {
     let end: Option<(usize, char)> =
         text.char_indices().nth(columns.saturating_sub(2)).filter(|_| text.chars().count() > columns);
     end.and_then(|(end, _)| text[..end].rsplit_once(' '))
