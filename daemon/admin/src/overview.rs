@@ -6,8 +6,8 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use ringbeat_control::{
-    ActReport, FailedAction, FailoverPhase, FailoverReport, FenceDeviceReport, InstanceState, StateReport,
-    StoreState,
+    ActReport, FailedAction, FailoverPhase, FailoverReport, FenceDeviceReport, InstanceAction, InstanceState,
+    StateReport, StoreState,
 };
 use ringbeat_policy::desired::{Action, Desired, Fence, Role};
 use ringbeat_policy::plan;
@@ -108,6 +108,9 @@ pub struct Row {
     pub why: String,
     /// It is as it is wanted.
     pub is_well: bool,
+    /// The action that is changing its state now.
+    #[serde(skip)]
+    pub action: Option<InstanceAction>,
 }
 
 impl Row {
@@ -210,6 +213,7 @@ fn unknown(desired: &Desired, report: &FailoverReport, stale: Option<&Stale>) ->
         next: None,
         why: why.to_owned(),
         is_well: false,
+        action: None,
     };
     desired.resources.iter().map(|resource| row(&resource.name)).collect()
 }
@@ -352,6 +356,13 @@ impl Scene<'_> {
         };
         let mut row = self.row((Some(node), instance.copy), state, next, &reason);
         row.failures = instance.fail_count;
+        row.action = match instance.in_flight {
+            Some(Action::Start) => Some(InstanceAction::Start),
+            Some(Action::Stop) => Some(InstanceAction::Stop),
+            Some(Action::Promote) => Some(InstanceAction::Promote),
+            Some(Action::Demote) => Some(InstanceAction::Demote),
+            _ => None,
+        };
         if !is_active && runs {
             // It runs elsewhere.
             row.is_well = row.next.is_none();
@@ -397,6 +408,7 @@ impl Scene<'_> {
             is_well: state == InstanceState::Stopped && next.is_none() && self.index.is_stopped(self.name),
             next,
             why: why.unwrap_or_else(|| reason.to_owned()),
+            action: None,
         }
     }
 

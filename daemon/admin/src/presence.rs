@@ -1,6 +1,8 @@
 //! Whether a resource serves on this node: the answer of `resource is-here`, and of the HTTP paths below `/resources`.
 
-use ringbeat_control::{ClusterSnapshot, InstanceSnapshot, InstanceState, ResourceSnapshot, Status};
+use ringbeat_control::{
+    ClusterSnapshot, InstanceAction, InstanceSnapshot, InstanceState, ResourceSnapshot, Status,
+};
 
 /// The role that is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,27 +57,63 @@ pub fn presence(snapshot: &ClusterSnapshot, now: &Status, name: &str, role: Want
     }
 
     // A group is here only with all its members.
-    let own = |resource: &ResourceSnapshot| {
-        let instances = resource.instances.iter().filter(|it| it.node.as_deref() == Some(node));
-        instances
-            .min_by_key(|it| it.state)
-            .cloned()
-            .unwrap_or(InstanceSnapshot { state: InstanceState::Stopped, ..InstanceSnapshot::default() })
-    };
-    let has_role = |instance: &InstanceSnapshot| match role {
+    match resources.iter().find_map(|resource| Some((&resource.name, objection(resource, node, role)?))) {
+        Some((name, why)) => Presence::NotHere(format!("{name} {why} on {node}")),
+        None => Presence::Here(format!("{name} is {} on {node}", own_instance(resources[0], node).state)),
+    }
+}
+
+fn own_instance(resource: &ResourceSnapshot, node: &str) -> InstanceSnapshot {
+    let instances = resource.instances.iter().filter(|it| it.node.as_deref() == Some(node));
+    let stopped = InstanceSnapshot { state: InstanceState::Stopped, ..InstanceSnapshot::default() };
+    instances.min_by_key(|it| it.state).cloned().unwrap_or(stopped)
+}
+
+/// Why a resource does not serve in this role on this node.
+fn objection(resource: &ResourceSnapshot, node: &str, role: WantedRole) -> Option<String> {
+    let instance: InstanceSnapshot = own_instance(resource, node);
+    let has_role: bool = match role {
         WantedRole::Any => instance.state.is_running(),
         WantedRole::Promoted => instance.state == InstanceState::Promoted,
-        WantedRole::Unpromoted => instance.state == InstanceState::Unpromoted && !instance.detached,
+        WantedRole::Unpromoted => instance.state == InstanceState::Unpromoted,
     };
-    match resources
-        .iter()
-        .map(|resource| (&resource.name, own(resource)))
-        .find(|(_, instance)| !has_role(instance))
-    {
-        Some((name, instance)) if instance.detached => {
-            Presence::NotHere(format!("{name} does not replicate on {node}"))
-        }
-        Some((name, instance)) => Presence::NotHere(format!("{name} is {} on {node}", instance.state)),
-        None => Presence::Here(format!("{name} is {} on {node}", own(resources[0]).state)),
+    let has_primary: bool = resource.instances.iter().any(|it| it.state == InstanceState::Promoted);
+    // The state says `promoted` from the beginning of a promotion, and until the end of a demotion.
+    let why: &str = match (instance.action, role) {
+        _ if !has_role => return Some(format!("is {}", instance.state)),
+        (Some(InstanceAction::Start), _) => "is being started",
+        (Some(InstanceAction::Stop), _) => "is being stopped",
+        (Some(InstanceAction::Promote), WantedRole::Promoted) => "is being promoted",
+        (Some(InstanceAction::Demote), WantedRole::Promoted) => "is being demoted",
+        (_, WantedRole::Unpromoted) if instance.detached || !has_primary => "does not replicate",
+        _ => return None,
+    };
+    Some(why.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_role_counts_only_while_it_serves() {
+        let is_here = |states: [InstanceState; 2], action, role| {
+            let instance = |node: &str, state| InstanceSnapshot {
+                node: Some(node.to_owned()),
+                state,
+                action,
+                ..Default::default()
+            };
+            let instances = vec![instance("n1", states[0]), instance("n2", states[1])];
+            objection(&ResourceSnapshot { instances, ..Default::default() }, "n1", role).is_none()
+        };
+        use InstanceAction::{Demote, Promote, Stop};
+        use InstanceState::{Lost, Promoted, Unpromoted};
+        let actions = [None, Some(Promote), Some(Demote), Some(Stop)];
+        let answers = |role| actions.map(|action| is_here([Promoted, Unpromoted], action, role));
+        assert_eq!(answers(WantedRole::Promoted), [true, false, false, false]);
+        assert_eq!(answers(WantedRole::Any), [true, true, true, false]);
+        let beside = |other| is_here([Unpromoted, other], None, WantedRole::Unpromoted);
+        assert_eq!([Promoted, Lost].map(beside), [true, false]);
     }
 }

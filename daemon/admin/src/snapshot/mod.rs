@@ -334,6 +334,7 @@ fn resources(desired: &Desired, rows: Vec<Row>, events: &EventCounter) -> Vec<Re
             },
             next: row.next,
             detached: false,
+            action: row.action,
         });
     }
     let mut resources: Vec<ResourceSnapshot> = instances

@@ -35,8 +35,8 @@ pub use readiness::{DrillRecord, LossEffect, LossForecast, LossOutcome, ServiceR
 pub use reload::{ChangedKey, ReloadReport};
 pub use snapshot::{
     ClusterSnapshot, ConfigurationSnapshot, DetectionTimes, EventTotals, FailoverSnapshot, HealthLevel,
-    InstanceSnapshot, InstanceState, LocationSnapshot, MemberState, NodeSnapshot, PeerTimings, Problem,
-    ResourceSnapshot, SNAPSHOT_KEEPALIVE, TimeBuckets,
+    InstanceAction, InstanceSnapshot, InstanceState, LocationSnapshot, MemberState, NodeSnapshot,
+    PeerTimings, Problem, ResourceSnapshot, SNAPSHOT_KEEPALIVE, TimeBuckets,
 };
 pub use state::{ChangeReport, Committed, StateReport};
 pub use states::{

@@ -322,6 +322,23 @@ pub struct InstanceSnapshot {
     /// It is a replica, and its agent reports that it does not follow the primary.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub detached: bool,
+    /// The action that is changing its state now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<InstanceAction>,
+}
+
+/// An action that changes the state of an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InstanceAction {
+    /// It is being started.
+    Start,
+    /// It is being stopped.
+    Stop,
+    /// It is being promoted.
+    Promote,
+    /// It is being demoted.
+    Demote,
 }
 
 /// The state of a resource on one node.

@@ -141,6 +141,7 @@ mod tests {
             ("n3", InstanceState::Stopped),
         ]
         .map(|(node, state)| Row {
+            action: None,
             resource: "db".into(),
             within: Vec::new(),
             node: Some(node.into()),
