@@ -125,6 +125,11 @@ pub enum Operation {
     },
     /// Fails the step of a drill that is still testing its node, so that the resources return.
     AbortDrill,
+    /// Records a step of a drill as failed after its end, because the command has found that it did not serve.
+    FailDrill {
+        /// The step's operation.
+        id: u64,
+    },
     /// One real failure of a benchmark: the node's kernel falls silent, and the placement is restored afterwards.
     Silence {
         /// The node.

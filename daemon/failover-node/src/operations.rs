@@ -60,6 +60,7 @@ pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<Opera
             AdminRequest::Refresh(name, node.map(|it| slot_of(&it, controller)).transpose()?)
         }
         Operation::AbortDrill => AdminRequest::AbortDrill,
+        Operation::FailDrill { id } => AdminRequest::FailDrill(id),
         Operation::Silence { node, ms } => {
             AdminRequest::Silence(controller.nodes().name(slot_of(&node, controller)?), ms)
         }

@@ -19,6 +19,7 @@ use crate::{
 pub(super) const TESTS: &[Test] = &[
     Test { name: "drills/moves", needs: ALL, timeout: LONG, run: moves },
     Test { name: "drills/broken_standby", needs: ALL, timeout: LONG, run: broken_standby },
+    Test { name: "drills/silent_address", needs: ALL, timeout: LONG, run: silent_address },
     Test { name: "drills/failing_steps", needs: ALL, timeout: LONG, run: failing_steps },
     Test { name: "drills/fencing", needs: ALL, timeout: LONG, run: fencing },
     Test { name: "drills/unready_node", needs: ALL, timeout: LONG, run: unready_node },
@@ -129,6 +130,15 @@ fn broken_standby(ctx: &mut Ctx) -> Result<()> {
     doctor_says(&lab, "failed: the move of web to n3")?;
     run(&lab, "n1", "ringbeat property set batch_limit=9")?;
     doctor_says(&lab, "the configuration has changed since")?;
+    lab.down()
+}
+
+/// The group runs on n3, and its address does not answer there. Only the command can know that.
+fn silent_address(ctx: &mut Ctx) -> Result<()> {
+    let (_fence, lab) = start(ctx)?;
+    let drill = "echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all; ringbeat cluster drill web --to n3 --yes";
+    ctx.step(&expect(&lab, "n3", drill, 5, "did not answer n1")?);
+    wait("doctor knows", || Ok(doctor_says(&lab, "failed: the move of web to n3").is_ok()))?;
     lab.down()
 }
 

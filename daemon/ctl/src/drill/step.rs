@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ringbeat_admin::overview::has_pending_claim;
 use ringbeat_admin::span::Span;
+use ringbeat_control::QuorumNode;
 use ringbeat_control::admin::{Operation, OperationCause, OperationReport, OperationState};
 use ringbeat_control::{Event, EventRecord, ScriptEvent};
 use ringbeat_core::node::admin::drill_fencing_reason;
@@ -165,6 +166,10 @@ impl DrillStep {
         if let Some((name, _)) = running.iter().find(|(name, count)| again.get(*name) < Some(count)) {
             self.reason.get_or_insert(format!("{name} has not started again; see `ringbeat mon`"));
         }
+        // The cluster has seen only the moves, and `doctor` must not call this step passed.
+        if let (Some(why), Some(id), OperationState::Done) = (&self.reason, report.id, report.state) {
+            cluster.request(&operation::begin(Operation::FailDrill { id }, why))?;
+        }
         self.result = if self.reason.is_none() { StepResult::Passed } else { StepResult::Failed };
         Ok(())
     }
@@ -174,11 +179,17 @@ impl DrillStep {
         let mut moved = desired.resources.iter().filter(|resource| self.homes.contains_key(&resource.name));
         let (name, address) =
             moved.find_map(|resource| Some((&resource.name, desired.whole(resource).address()?)))?;
-        let mut bystanders: Vec<String> =
-            cluster.client().ok()?.peers().ok()?.into_iter().map(|peer| peer.name).collect();
+        let mut nodes: Vec<QuorumNode> = cluster.client().ok()?.quorum().ok()?.nodes;
+        // The silence of the last one that is tried counts.
+        nodes.sort_by_key(|node| !node.witness);
+        let mut bystanders: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
         let involved = [self.homes.get(name), self.destinations.get(name), Some(&self.node)];
         bystanders.retain(|node| !involved.contains(&Some(node)));
-        ClientProbe::start(cluster, Some(address), &bystanders, (PROBE_INTERVAL_US, None)).ok()
+        let mut probe =
+            ClientProbe::start(cluster, Some(address), &bystanders, (PROBE_INTERVAL_US, None)).ok()?;
+        // A witness at another site need not reach the clients' network.
+        probe.unanswered.take_if(|name| nodes.iter().any(|node| node.witness && node.name == *name));
+        Some(probe)
     }
 
     /// Takes the client's figures. Returns where the address has not answered, if the probe has found that.

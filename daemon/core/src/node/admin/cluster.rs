@@ -296,6 +296,16 @@ impl AdminMachine {
                 }
                 return Ok(None);
             }
+            AdminRequest::FailDrill(id) => {
+                let step = self.journal.current.iter().find(|it| it.id == *id && it.is_drill());
+                if let Some(step) =
+                    step.filter(|it| it.phase == OperationPhase::Done && by.is_some()).cloned()
+                {
+                    self.journal
+                        .advance(StoredOperation { phase: OperationPhase::NotStarted, ..step }, facts.now_ns);
+                }
+                return Ok(None);
+            }
             AdminRequest::Refresh(name, slot) => {
                 let refresh = refresh::checked(name.as_deref(), *slot, facts)?;
                 return Ok(by.map(|_| (*self.refresh_id.get_or_insert(id), FirstStep::Refresh(refresh))));

@@ -31,7 +31,10 @@ pub(super) struct OperationJournal {
 }
 
 fn is_ahead(own: &StoredOperation, stored: &StoredOperation) -> bool {
-    own.id == stored.id && own.phase > stored.phase && !stored.phase.has_ended()
+    // The command judges a drill at the client, and so can fail it after its end.
+    let is_overruled: bool =
+        own.is_drill() && (stored.phase, own.phase) == (OperationPhase::Done, OperationPhase::NotStarted);
+    own.id == stored.id && own.phase > stored.phase && (!stored.phase.has_ended() || is_overruled)
 }
 
 impl OperationJournal {

@@ -11,6 +11,8 @@ pub enum AdminRequest {
     StartCluster,
     /// Fails the step of a drill that is still testing its node.
     AbortDrill,
+    /// Records the step of a drill with this id as failed after its end.
+    FailDrill(u64),
     /// Restarts a resource, group or clone.
     RestartResource(String),
     /// Restarts the instance of a clone on the node with this name.
@@ -86,7 +88,7 @@ impl From<&AdminRequest> for OperationName {
             AdminRequest::Move { name, node, .. } => Self::Move(name.clone(), node.clone()),
             AdminRequest::Refresh(..) => Self::Refresh,
             AdminRequest::Drill(name, node, _) => Self::Drill(name.clone(), node.clone()),
-            AdminRequest::AbortDrill => Self::Drill(None, String::new()),
+            AdminRequest::AbortDrill | AdminRequest::FailDrill(_) => Self::Drill(None, String::new()),
             AdminRequest::Silence(node, _) => Self::Silence(node.clone()),
             AdminRequest::Recover(_) => Self::Recover,
         }
