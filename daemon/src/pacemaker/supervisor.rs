@@ -114,7 +114,14 @@ impl Supervisor {
 async fn keep_running(shared: &SharedState) -> Option<ForeignDaemon> {
     shared.until_stop(shared.service_up.notified()).await?;
     if let Some(unit) = std::env::var(UNIT_VARIABLE).ok().filter(|unit| !unit.is_empty()) {
-        start_unit(&unit, &shared.faults).await;
+        if let Err(why) = start_unit(&unit).await {
+            shared.faults.report(down(why));
+            // An administrator may start it.
+            while find(MAIN_ENDPOINT).await.is_none() {
+                shared.until_stop(sleep(DELAY_FIRST)).await?;
+            }
+            shared.faults.report(None);
+        }
         return shared.until_stop(std::future::pending()).await;
     }
     let (mut delay, mut is_wanted) = (DELAY_FIRST, true);
@@ -189,7 +196,7 @@ fn down(why: String) -> Option<Fault> {
 }
 
 /// systemd then restarts Pacemaker after a crash, and stops it before this daemon.
-async fn start_unit(unit: &str, faults: &FaultObserver) {
+async fn start_unit(unit: &str) -> Result<(), String> {
     // The job mode keeps this start from cancelling a stop that is already queued.
     let command = ["/usr/bin/env", "systemctl", "--job-mode=fail", "start", "--", unit];
     let outcome = match ForeignDaemon::start(&command).await {
@@ -200,13 +207,14 @@ async fn start_unit(unit: &str, faults: &FaultObserver) {
                 while find_starting().is_none() && since.elapsed() < EXEC_TIMEOUT {
                     sleep(Duration::from_millis(50)).await;
                 }
-                return tracing::info!(unit, "Pacemaker started");
+                tracing::info!(unit, "Pacemaker started");
+                return Ok(());
             }
             exit => format!("systemctl {exit}"),
         },
         Err(error) => error.to_string(),
     };
-    faults.report(down(format!("could not start {unit}: {outcome}; see `systemctl status {unit}`")));
+    Err(format!("could not start {unit}: {outcome}; see `systemctl status {unit}`"))
 }
 
 /// The id and start time of this process. `exec` keeps both.

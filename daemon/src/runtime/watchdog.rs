@@ -75,6 +75,7 @@ impl WatchdogDevice {
             }
             WatchdogAction::Feed => DeviceRequest::Feed { asked_ns: boot_ns() },
             WatchdogAction::Disarm => DeviceRequest::Disarm,
+            WatchdogAction::Abandon => DeviceRequest::Abandon,
         };
         self.thread.as_ref()?.send(request);
         None

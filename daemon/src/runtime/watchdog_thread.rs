@@ -23,6 +23,7 @@ pub(super) enum DeviceRequest {
     Arm { path: PathBuf, timeout_s: u32 },
     Feed { asked_ns: u64 },
     Disarm,
+    Abandon,
     Flush(Sender<()>),
 }
 
@@ -86,6 +87,7 @@ impl MarkedDevice {
         match request {
             DeviceRequest::Arm { path, timeout_s } => return Some(self.arm(&path, timeout_s)),
             DeviceRequest::Disarm => return self.disarm(),
+            DeviceRequest::Abandon => self.fault.report(None),
             DeviceRequest::Feed { asked_ns } => {
                 let is_fresh: bool =
                     Duration::from_nanos(boot_ns().saturating_sub(asked_ns)) <= FEED_DELAY_MAX;

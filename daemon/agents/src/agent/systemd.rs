@@ -201,7 +201,8 @@ pub(crate) async fn add_drop_in(bus: Option<&str>, unit: &str, order: &ShutdownO
         order
             .write(&unit)
             .map_err(|error| (Code::Generic, format!("{}: {error}", order.directory.display())))?;
-        systemd.reload().await
+        // Without the file, the next monitor tries again.
+        systemd.reload().await.inspect_err(|_| _ = order.remove(&unit))
     };
     // A reload that takes longer goes on without this task.
     tokio::time::timeout(RELOAD_WAIT, added).await.unwrap_or(Ok(())).map_err(|(_, error)| error)

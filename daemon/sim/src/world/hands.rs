@@ -450,6 +450,7 @@ impl World {
             }
             WatchdogAction::Feed => machine.watchdog.iter_mut().for_each(|armed| armed.fed_ns = fed_ns),
             WatchdogAction::Disarm => machine.watchdog = None,
+            WatchdogAction::Abandon => {}
         }
     }
 

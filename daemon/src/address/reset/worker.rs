@@ -182,6 +182,9 @@ impl ResetWorker {
     fn work(&mut self) {
         let now = Instant::now();
         self.courtesy.look(boot_ns());
+        if !self.addresses.values().any(TrackedAddress::is_scanned) {
+            self.listing.report(None);
+        }
         // The list may name a connection that this node has. Its tickle ACK only causes a duplicate ACK, and the scan corrects the entry.
         let mut has_scanned = false;
         for (address, ifindex) in self.ready_for_tickles(now) {

@@ -36,11 +36,12 @@ struct Job {
 struct AlertQueue {
     alert: Arc<Alert>,
     jobs: Option<mpsc::Sender<Job>>,
-    overflow: FaultObserver,
+    /// It ends when the queue is empty again.
+    overflow: Arc<FaultObserver>,
 }
 
 /// The receiving end, on its way to the thread.
-type NewQueue = (Arc<Alert>, mpsc::Receiver<Job>);
+type NewQueue = (Arc<Alert>, mpsc::Receiver<Job>, Arc<FaultObserver>);
 
 /// The configured alerts.
 pub(super) struct Alerts {
@@ -72,11 +73,7 @@ impl Alerts {
         self.queues.retain(|queue| alerts.contains(&queue.alert));
         for alert in alerts {
             if !self.queues.iter().any(|queue| *queue.alert == alert) {
-                self.queues.push(AlertQueue {
-                    alert: Arc::new(alert),
-                    jobs: None,
-                    overflow: FaultObserver::default(),
-                });
+                self.queues.push(AlertQueue { alert: Arc::new(alert), jobs: None, overflow: Arc::default() });
             }
         }
     }
@@ -89,11 +86,10 @@ impl Alerts {
             self.sequence += 1;
             for queue in self.queues.iter_mut().filter(|it| it.alert.select.contains(&notification.class)) {
                 let job = Job { notification: Arc::clone(&notification), time, sequence: self.sequence };
-                let sent = queue.send(job, &mut self.thread);
-                let dropped = |error: io::Error| {
-                    Fault::new(FaultKind::AlertsDropped).about(&queue.alert.name).with(error)
-                };
-                queue.overflow.report(sent.err().map(dropped));
+                if let Err(error) = queue.send(job, &mut self.thread) {
+                    let dropped = Fault::new(FaultKind::AlertsDropped).about(&queue.alert.name);
+                    queue.overflow.report(Some(dropped.with(error)));
+                }
             }
         }
     }
@@ -109,7 +105,7 @@ impl AlertQueue {
                     None => thread.insert(start_thread()?),
                 };
                 let (jobs, queue) = mpsc::channel(WAITING_MAX);
-                let sent = thread.try_send((Arc::clone(&self.alert), queue));
+                let sent = thread.try_send((Arc::clone(&self.alert), queue, Arc::clone(&self.overflow)));
                 sent.map_err(|_| io::Error::other("the alert thread does not respond"))?;
                 self.jobs.insert(jobs)
             }
@@ -124,8 +120,8 @@ fn start_thread() -> io::Result<mpsc::Sender<NewQueue>> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
     let accept = async move {
-        while let Some((alert, jobs)) = queues.recv().await {
-            spawn_local(serve(alert, jobs));
+        while let Some((alert, jobs, overflow)) = queues.recv().await {
+            spawn_local(serve(alert, jobs, overflow));
         }
     };
     let run = move || LocalSet::new().block_on(&runtime, accept);
@@ -133,7 +129,7 @@ fn start_thread() -> io::Result<mpsc::Sender<NewQueue>> {
     Ok(sender)
 }
 
-async fn serve(alert: Arc<Alert>, mut jobs: mpsc::Receiver<Job>) {
+async fn serve(alert: Arc<Alert>, mut jobs: mpsc::Receiver<Job>, overflow: Arc<FaultObserver>) {
     let places = Arc::new(Semaphore::new(RUNNING_MAX));
     // By recipient, so that one whose runs succeed does not hide another. They end with the alert.
     let results: Vec<Arc<FaultObserver>> =
@@ -143,6 +139,9 @@ async fn serve(alert: Arc<Alert>, mut jobs: mpsc::Receiver<Job>) {
         recipients => recipients.iter().map(|recipient| Some(recipient.as_str())).collect(),
     };
     while let Some(job) = jobs.recv().await {
+        if jobs.is_empty() {
+            overflow.report(None);
+        }
         for (recipient, result) in recipients.iter().zip(&results) {
             let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
             let script = Script {

@@ -46,6 +46,8 @@ pub enum WatchdogAction {
     Feed,
     /// Stops it.
     Disarm,
+    /// It could not be armed, and is no longer wanted.
+    Abandon,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +66,8 @@ pub(super) struct Watchdog {
     leased_ns: Option<u64>,
     fed_ns: u64,
     retry_ns: u64,
+    /// The last attempt to arm it has failed.
+    has_failed: bool,
     /// It is to fence this node.
     starves: bool,
     /// It could not be disarmed, so it is fed as long as this daemon lives.
@@ -135,6 +139,9 @@ impl Watchdog {
             }
             // An inherited one is fed until it can be disarmed.
             let is_due = is_wanted || self.inherited_s.is_some();
+            if !is_due && std::mem::take(&mut self.has_failed) {
+                out.push_back(Output::Watchdog(WatchdogAction::Abandon));
+            }
             // It would reset a node that has no lease, although nothing needs that.
             let is_needless = self.inherited_s.is_some() && !self.demand.needs_fencing;
             if is_due && (now.has_lease || is_needless) && now_ns >= self.retry_ns && !now.is_stopping {
@@ -194,7 +201,8 @@ impl Watchdog {
 
     pub(super) const fn armed(&mut self, timeout_s: Option<u32>, now_ns: u64) {
         (self.armed_s, self.fed_ns, self.is_arming) = (timeout_s, now_ns, false);
-        if timeout_s.is_none() {
+        self.has_failed = timeout_s.is_none();
+        if self.has_failed {
             self.retry_ns = now_ns + RETRY_NS;
         }
     }
