@@ -68,3 +68,14 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="RingbeatProblem", code="former_engine", severity="critical"}', value: 1}
+  - name: a witness does not alert of what the members have acknowledged
+    interval: 1m
+    input_series:
+      - {series: 'ringbeat_health{job="shop", instance="n1"}', values: 0x10}
+      - {series: 'ringbeat_fault{job="shop", instance="n1", kind="disk_full", level="acknowledged"}', values: 1x10}
+      - {series: 'ringbeat_problem{job="shop", instance="w", code="disk_full", severity="warning"}', values: 1x10}
+      - {series: 'ringbeat_problem{job="shop", instance="w", code="daemon_warning", severity="warning"}', values: 1x10}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples: []

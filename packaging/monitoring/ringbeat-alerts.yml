@@ -69,7 +69,9 @@ groups:
           description: "Check the file system of /var/lib/ringbeat."
           runbook: /usr/share/doc/ringbeat/docs/how-to/troubleshooting.md#problems-by-code
       - alert: RingbeatDiskFull
-        expr: max by (job) (ringbeat_problem{code="disk_full"}) > 0
+        expr: >-
+          max by (job) (ringbeat_problem{code="disk_full"}) > 0
+          unless on (job) (ringbeat_fault{kind="disk_full", level="acknowledged"} unless on (job, instance) ringbeat_problem{code="disk_full"})
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -77,7 +79,9 @@ groups:
           description: "`ringbeat mon -1` names the node and the directory."
           runbook: /usr/share/doc/ringbeat/docs/how-to/troubleshooting.md#a-disk-is-full
       - alert: RingbeatResourceFailures
-        expr: max by (job, resource, node) (ringbeat_resource_failures) > 0
+        expr: >-
+          max by (job, resource, node) (ringbeat_resource_failures) > 0
+          unless on (job) (ringbeat_fault{kind="resource_failures", level="acknowledged"} unless on (job, instance) ringbeat_problem{code="resource_failures"})
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -92,7 +96,9 @@ groups:
           description: "Run `ringbeat events --resource {{ $labels.resource }}`."
           runbook: /usr/share/doc/ringbeat/docs/how-to/troubleshooting.md#resources-move-without-a-fault
       - alert: RingbeatFenceDeviceFailed
-        expr: min by (job, device) (ringbeat_fence_device_ok) == 0
+        expr: >-
+          min by (job, device) (ringbeat_fence_device_ok) == 0
+          unless on (job) (ringbeat_fault{kind="fence_device_failed", level="acknowledged"} unless on (job, instance) ringbeat_problem{code="fence_device_failed"})
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -100,7 +106,9 @@ groups:
           description: "Check the device, its address and its credentials."
           runbook: /usr/share/doc/ringbeat/docs/how-to/troubleshooting.md#problems-by-code
       - alert: RingbeatLinkDown
-        expr: ringbeat_peer_up == 0 and on (job, instance, peer) ringbeat_peer_up == 1
+        expr: >-
+          ringbeat_peer_up == 0 and on (job, instance, peer) ringbeat_peer_up == 1
+          unless on (job) (ringbeat_fault{kind="link_degraded", level="acknowledged"} unless on (job, instance) ringbeat_problem{code="link_degraded"})
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -124,10 +132,11 @@ groups:
           summary: "The lease of {{ $labels.instance }} expires repeatedly"
           description: "Its floating IPs are silent during each lapse. Run `ringbeat tune` to choose a slower profile."
           runbook: /usr/share/doc/ringbeat/docs/how-to/troubleshooting.md#resources-move-without-a-fault
-      # Every problem that no rule above covers, including those of later releases.
+      # Every problem that no rule above covers, including those of later releases. A witness does not know which are acknowledged.
       - alert: RingbeatProblem
         expr: >-
           max by (job, code, severity) (ringbeat_problem{code!~"no_quorum|node_lost|node_fenced|node_offline|resource_down|address_down|failover_blocked|failover_not_ready|store_error|disk_full|resource_failures|fence_device_failed|link_down|link_degraded|link_lossy"}) > 0
+          unless on (job) (ringbeat_health == 0 and on (job, instance) ringbeat_fault{level="acknowledged"})
         for: 5m
         annotations:
           summary: "{{ $labels.job }} has the problem {{ $labels.code }}"

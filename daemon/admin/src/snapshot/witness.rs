@@ -18,10 +18,17 @@ pub fn is_witness(snapshot: &ClusterSnapshot) -> bool {
 /// The text of a member's entry; none if it has no such problem.
 pub fn encode_problems(snapshot: &ClusterSnapshot) -> Option<String> {
     // A witness sees the others by itself, but does not know which of them are acknowledged.
-    let is_shared = |it: &&Problem| it.acknowledged || FaultKind::of(it).row().scope == FaultScope::Resources;
+    let is_shared = |it: &&Problem| {
+        it.acknowledged || is_absence(it) || FaultKind::of(it).row().scope == FaultScope::Resources
+    };
     let shared = snapshot.problems.iter().chain(&snapshot.notices).filter(is_shared);
     let shared: Vec<&Problem> = shared.take(PROBLEMS_MAX).collect();
     (!shared.is_empty() && !is_witness(snapshot)).then(|| serde_json::json!(shared).to_string())
+}
+
+/// A witness knows that a node is absent, but not why.
+fn is_absence(problem: &Problem) -> bool {
+    matches!(FaultKind::of(problem), FaultKind::NodeLost | FaultKind::NodeFenced | FaultKind::NodeOffline)
 }
 
 /// Adds the problems of the first member that has sent any, or a warning that none has answered.
@@ -40,6 +47,9 @@ pub fn adopt_problems(snapshot: &mut ClusterSnapshot, answers: &InspectionReport
             text,
             ..Problem::default()
         });
+    }
+    if problems.iter().any(is_absence) {
+        snapshot.problems.retain(|own| !is_absence(own));
     }
     for problem in problems {
         snapshot.problems.retain(|own| own.text != problem.text);
