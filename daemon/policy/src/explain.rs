@@ -11,15 +11,6 @@ use super::plan::{Motive, named};
 use super::score::Score;
 
 /// Somebody wants it to run nowhere.
-const TARGET_ROLE: &str = "target_role is stopped";
-const ALL_STOPPED: &str = "stop_all_resources is set";
-const REMOVED: &str = "it is no longer configured";
-
-/// Whether somebody wants a resource to run nowhere, by the reason that a plan gives.
-pub fn is_wish(reason: &str) -> bool {
-    [TARGET_ROLE, ALL_STOPPED, REMOVED].contains(&reason)
-}
-
 impl Board<'_> {
     /// A reason in words.
     pub(super) fn reason_text(&self, unit: UnitId, reason: Reason) -> String {
@@ -45,9 +36,9 @@ impl Board<'_> {
             Reason::Blocked => found.blocked.unwrap_or("it is blocked"),
             Reason::Grace if self.has_quorum() => "its node is unreachable; waiting for it to return",
             Reason::Grace => "there is no quorum; waiting for it to return",
-            Reason::TargetRole => TARGET_ROLE,
+            Reason::TargetRole => "target_role is stopped",
             Reason::GivenUp => "it failed, and on_fail is stop",
-            Reason::AllStopped => ALL_STOPPED,
+            Reason::AllStopped => "stop_all_resources is set",
             Reason::NoQuorum => "there is no quorum",
             Reason::Frozen => "there is no quorum, and no_quorum_policy is freeze",
             Reason::NoLease if self.desired.cluster.stonith_enabled => {
@@ -64,7 +55,7 @@ impl Board<'_> {
             Reason::OutOfReach => "it may still run on a lost node that cannot be fenced",
             Reason::Unprobed => "it may run on a node that has not reported its resources yet",
             Reason::Orphan if found.copy.is_some() => "no more clone instances are needed",
-            Reason::Orphan => REMOVED,
+            Reason::Orphan => "it is no longer configured",
             Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::Lock) => {
                 "it is locked to a node that was shut down (shutdown_lock)"
             }

@@ -76,7 +76,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use board::{Board, Cause, HostId, Shape, UnitId};
 use course::Course;
 use desired::Desired;
-pub use explain::is_wish;
 pub use grace::BOOT_WAIT_MS;
 pub use grace::REJOIN_MS;
 pub use plan::{Failback, Motive, Placement, Plan, Step, Task};
@@ -199,13 +198,16 @@ fn placements(board: &Board<'_>, courses: &[Course]) -> Vec<Placement> {
     let placements = singles.into_iter().map(|single| {
         let (unit, course) = (&board.units[single], &courses[single]);
         debug_assert_eq!(unit.shape, Shape::Single, "only singles run");
+        let reason = board.reason_of(single, course);
         Placement {
             resource: unit.name.clone(),
             copy: unit.copy,
             node: course.host.map(|host| board.hosts[host].name.to_string()),
             role: course.role,
             scores: unit.scores.clone(),
-            reason: board.reason_text(single, board.reason_of(single, course)),
+            reason: board.reason_text(single, reason),
+            is_wish: matches!(reason, board::Reason::TargetRole | board::Reason::AllStopped)
+                || matches!(reason, board::Reason::Orphan) && unit.copy.is_none(),
         }
     });
     placements.collect()

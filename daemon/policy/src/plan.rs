@@ -72,6 +72,9 @@ pub struct Placement {
     pub scores: Vec<Option<Score>>,
     /// Why it is there, or nowhere.
     pub reason: String,
+    /// The administrator wants it to run nowhere.
+    #[serde(skip)]
+    pub is_wish: bool,
 }
 
 /// One thing to do.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_control::InspectionReport;
+use ringbeat_control::{FindingReport, InspectionReport};
 
 use super::node::{NodeCheck, SETTINGS};
 use super::{Finding, Health};
@@ -30,7 +30,10 @@ fn join(
 ) -> Vec<Finding> {
     let unchecked =
         |found: &str| Finding::new("nodes", Health::Warning, found, "run `ringbeat doctor` on that node");
-    for report in others.findings.into_iter().filter(|report| report.node != own) {
+    // Beside a member of release 0.5.0, the answers repeat the faults that the snapshot has.
+    let is_new =
+        |report: &FindingReport| report.node != own && known.iter().all(|it| it.found != report.what);
+    for report in others.findings.into_iter().filter(is_new) {
         let health = if report.is_error { Health::Bad } else { Health::Warning };
         let finding = match report.of.as_str() {
             crate::snapshot::witness::PROBLEMS => continue,
@@ -101,8 +104,6 @@ fn settings_differ<'t>(texts: impl Iterator<Item = &'t str>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ringbeat_control::FindingReport;
-
     use super::*;
 
     #[test]

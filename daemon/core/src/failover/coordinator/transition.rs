@@ -15,7 +15,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_policy::desired::{Action, Fence, NoQuorumPolicy};
-use ringbeat_policy::is_wish;
 use ringbeat_policy::plan::{Placement, Plan, Step, Task};
 use ringbeat_policy::status::{NodeState, Status};
 
@@ -405,7 +404,7 @@ impl Desk {
             outbox.outputs.push_back(CoordinatorOutput::Told(told));
         }
         let placed = |name: &str| plan.of(name).any(|placement| placement.node.is_some());
-        let is_fault = |placement: &&Placement| !placed(&placement.resource) && !is_wish(&placement.reason);
+        let is_fault = |placement: &&Placement| !placed(&placement.resource) && !placement.is_wish;
         let nowhere = plan.placements.iter().filter(is_fault);
         let nowhere: BTreeMap<String, String> =
             nowhere.map(|placement| (placement.resource.clone(), placement.reason.clone())).collect();
