@@ -268,14 +268,18 @@ fn explain(events: &[EventRecord], episode: &Episode, own: &str) -> Change {
     Change::new((events, own), steps, (summary, Outcome::of(end)), cause)
 }
 
-/// Whether these events dispatch the fencing of a node, which neither succeeds nor is ended by the node's return.
+/// Whether the fencing of a node is due in these events, and neither succeeds nor is ended by the node's return.
 fn awaits_fencing(events: &[EventRecord], node: &str) -> bool {
     let is_end = |record: &EventRecord| match &record.details {
         Event::Fenced => record.node.as_deref() == Some(node),
         Event::Install { joined, .. } => joined.iter().any(|name| name == node),
         _ => false,
     };
-    events.iter().any(|record| dispatches_fencing(record, node)) && !events.iter().any(is_end)
+    // The survivor of a pair has no lease while it waits for its turn to fence.
+    let lease = events.iter().rfind(|record| matches!(record.details, Event::LeaseLost | Event::LeaseGained));
+    let awaits_turn: bool = lease.is_some_and(|record| record.details == Event::LeaseLost);
+    (awaits_turn || events.iter().any(|record| dispatches_fencing(record, node)))
+        && !events.iter().any(is_end)
 }
 
 fn nearest_cause(events: &[EventRecord], episode: &Episode) -> Option<usize> {
