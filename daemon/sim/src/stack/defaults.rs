@@ -116,7 +116,7 @@ fn seed(number: u64) -> Seed {
 }
 
 /// The histories in which only the clients' network fails.
-fn client_faults(number: u64) -> Seed {
+pub(super) fn client_faults(number: u64) -> Seed {
     seed(3 * number + 1)
 }
 

@@ -194,6 +194,7 @@ impl World {
             _ => {}
         }
         self.changed();
+        self.forget_ended_defects();
     }
 
     /// Who reaches whom.

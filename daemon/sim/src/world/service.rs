@@ -59,7 +59,9 @@ impl World {
         let next_ns = node.clock.true_at(now_ns + node.kernel.beat_interval_ns(link.into(), now_ns));
         if node.is_alive && !self.stands_still(slot) {
             for peer in 0..self.plan.nodes {
-                if let Some(frame) = self.nodes[usize::from(slot)].kernel.probe(link.into(), peer, now_ns) {
+                if let Some(frame) = self.nodes[usize::from(slot)].kernel.probe(link.into(), peer, now_ns)
+                    && !self.meter_probe(slot, link, peer)
+                {
                     self.send_frame(slot, peer, frame);
                 }
             }

@@ -170,6 +170,8 @@ pub(crate) struct Story {
     pub(crate) taken_ports: u64,
     /// The node whose link 1 keeps failing for a moment.
     pub(crate) flapping: Option<u8>,
+    /// The node whose link 1 loses some of its heartbeats. Only histories whose statements are judged can have one.
+    pub(crate) lossy: Option<u8>,
     /// Agents give another promotion score at each check; or they give one only when they start.
     pub(crate) has_changing_scores: bool,
     pub(crate) sets_scores_once: bool,

@@ -30,7 +30,7 @@ impl Incident {
         let has = |words: &str| text.contains(words);
         match self.kind {
             Isolation => (names_node || is_pair) && (has("its links") || has("cables")),
-            BrokenPath | FlappingLink => names_node && has("link 1") && has("cable"),
+            BrokenPath | FlappingLink | LossyLink => names_node && has("link 1") && has("cable"),
             BlockedRingPort => names_node && has("open the ring's UDP port"),
             FailingTrack | NoCarrier => names_node && has("track proxy fails"),
             FailingTrackEverywhere => has("track proxy fails"),

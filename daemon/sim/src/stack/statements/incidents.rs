@@ -37,6 +37,8 @@ pub(super) enum IncidentKind {
     /// because a further fault would end the ring.
     BlockedRingPort,
     FlappingLink,
+    /// It is not drawn at random either, because it changes nothing else.
+    LossyLink,
     FailingTrack,
     FailingTrackEverywhere,
     TakenPort,
@@ -145,7 +147,7 @@ impl IncidentHistory {
             && match kind {
                 Crash | Kill | Shutdown | Stall | Isolation => runs,
                 GracefulRestart => runs && !self.world.has_failed_disk(slot),
-                BrokenPath | BlockedRingPort | FlappingLink | FullDisk | FailingDevice => true,
+                BrokenPath | BlockedRingPort | FlappingLink | LossyLink | FullDisk | FailingDevice => true,
                 FailingDisk | HangingDisk => runs && !self.world.has_failed_disk(slot),
                 FailingTrack | FailingTrackEverywhere => {
                     is_worker && self.world.upper.story.failing_tracks == 0
@@ -234,6 +236,7 @@ impl IncidentHistory {
                 world.changed();
             }
             (IncidentKind::FlappingLink, _) => story.flapping = is_present.then_some(slot),
+            (IncidentKind::LossyLink, _) => story.lossy = is_present.then_some(slot),
             (IncidentKind::FailingTrack, _) => story.failing_tracks = u64::from(is_present) << slot,
             (IncidentKind::FailingTrackEverywhere, _) => {
                 story.failing_tracks = if is_present { u64::MAX } else { 0 }

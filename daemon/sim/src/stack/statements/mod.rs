@@ -2,7 +2,7 @@
 //!
 //! | promise | judge |
 //! |---|---|
-//! | `ok_is_true` | `world::statements::defects`, also in the stormy histories |
+//! | `ok_is_true`, `defect_is_named`, `kind_is_judged` | `world::statements::defects`, also in the stormy histories |
 //! | `ok_again`, `advice_works` | `advice` |
 //! | `forecast_is_true` | `forecasts` |
 //! | `cause_is_true` | `causes` |
@@ -26,6 +26,7 @@ use crate::runner::{assert_caught, sweep};
 use crate::splitmix::SplitMix;
 use crate::world::World;
 use crate::world::plan::MS;
+use crate::world::story::Deed;
 
 const HISTORIES: u64 = 400;
 /// The cluster is at rest once no resource has changed for this long.
@@ -170,9 +171,9 @@ fn history(number: u64, mutation: Mutation) -> (Vec<Broken>, Vec<String>) {
     (history.world.statements.false_ones, history.world.trace)
 }
 
-/// A history of `the_stack_keeps_its_promises`, whose faults last until `mon` has to show them.
-fn stormy_history(number: u64) -> (Vec<Broken>, Vec<String>) {
-    let mut world: World = Seed::with_reloads(number).at(0, Mutation::None);
+/// A history of another series, whose faults last until `mon` has to show them.
+fn stormy_history(seed: Seed) -> (Vec<Broken>, Vec<String>) {
+    let mut world: World = seed.at(0, Mutation::None);
     world.judge_statements();
     world.run();
     let mut broken: Vec<Broken> = std::mem::take(&mut world.statements.false_ones);
@@ -195,15 +196,62 @@ fn a_start_on_the_other_side_of_a_split_need_not_be_known() {
 }
 
 #[test]
+fn a_resource_may_still_run_while_its_peer_waits_for_its_turn_to_fence() {
+    assert_eq!(history(535, Mutation::None).0, []);
+}
+
+#[test]
 fn a_node_that_wakes_from_a_stall_hides_no_cause() {
     for seed in [15_013_979, 15_016_559] {
         assert_eq!(history(seed, Mutation::None).0, [], "seed {seed}");
     }
 }
 
+fn sweep_storms(seed: fn(u64) -> Seed) {
+    let history = |number: u64| stormy_history(seed(number));
+    sweep(HISTORIES / 3, history, |number, _| history(number).1.join("\n"));
+}
+
 #[test]
 fn ok_is_true_in_a_storm() {
-    sweep(HISTORIES / 3, stormy_history, |number, _| stormy_history(number).1.join("\n"));
+    sweep_storms(Seed::with_reloads);
+}
+
+#[test]
+fn ok_is_true_while_the_client_network_fails() {
+    sweep_storms(super::defaults::client_faults);
+}
+
+/// One replica loses its stream for longer than the primary's monitor needs.
+fn isolated_replica(number: u64) -> Seed {
+    let mut seed: Seed = super::databases::seed(number).edit(0, |desired| {
+        if number % 2 == 1 {
+            desired.resources[0].agent = Some("heartbeat:pgsqlms".to_owned());
+        }
+    });
+    let slot: u8 = seed.dice.index(2) as u8;
+    (seed.plan.faults, seed.story.agents.hangs, seed.plan.trouble_ns) = (Vec::new(), 0, 30_000 * MS);
+    seed.story.deeds = vec![(5000 * MS, Deed::IsolateServer(slot, 30_000))];
+    seed
+}
+
+#[test]
+fn ok_is_true_while_a_replica_is_detached() {
+    sweep_storms(isolated_replica);
+}
+
+#[test]
+fn a_lossy_link_is_named_until_it_is_repaired() {
+    let history = |number: u64| {
+        let mut history = IncidentHistory::new(number, Mutation::None);
+        let slot: u8 = history.dice.index(history.world.nodes.len()) as u8;
+        history.begin(Incident { kind: IncidentKind::LossyLink, slot });
+        history.settle();
+        history.world.run_for_statements(history.world.verdict_in_ns());
+        history.follow_advice();
+        (history.world.statements.false_ones, history.world.trace)
+    };
+    sweep(HISTORIES / 8, history, |_, promise| promise.to_owned());
 }
 
 /// The ring works in spite of the block, until a node is lost.
@@ -254,6 +302,7 @@ macro_rules! refuted {
 refuted! {
     link_faults_unshared: ok_is_true by LinkFaultsUnshared;
     disk_faults_unshared: ok_is_true by DiskFaultsUnshared;
+    disk_fault_hidden_by_another: defect_is_named by DiskFaultsUnshared;
     faults_kept: ok_again by FaultsKept;
     obstacles_unshared: forecast_is_true by ObstaclesUnshared;
     drill_ignores_exits: forecast_is_true by DrillIgnoresExits;

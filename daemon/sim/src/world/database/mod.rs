@@ -209,6 +209,17 @@ impl World {
             && self.serves(replica, &key)
     }
 
+    /// Whether a replica runs beside a primary that does not list it.
+    pub(crate) fn is_detached_replica(&self, slot: u8) -> bool {
+        let Some(Database { servers, .. }) = &self.upper.database else { return false };
+        let replica: &Server = &servers[usize::from(slot)];
+        replica.is_running
+            && replica.timeline.is_none()
+            && servers
+                .iter()
+                .any(|primary| primary.timeline.is_some() && !primary.streams.contains_key(&slot))
+    }
+
     /// A node loses the clients' network, which carries the replication, while its carrier stays.
     pub(crate) fn isolate_server(&mut self, slot: u8, length_ns: u64) {
         self.server(slot).isolated_until_ns = self.now_ns + length_ns;

@@ -85,7 +85,7 @@ impl World {
     }
 
     /// The nodes that answer a question through this node's ring.
-    fn askable(&self, slot: u8) -> u64 {
+    pub(super) fn askable(&self, slot: u8) -> u64 {
         let ring = self.nodes[usize::from(slot)].ring();
         if ring.is_operational() { ring.view().members & self.answering() } else { 0 }
     }

@@ -9,9 +9,9 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_core::failover::Key;
 use ringbeat_failover_node::health::Obstacles;
 use ringbeat_failover_node::node::NodeInput;
-use ringbeat_health::Observer;
-use ringbeat_health::watch::PortAnswers;
 use ringbeat_health::watch::{LinkPort, REPORT_INTERVAL_NS, WRITE_INTERVAL_NS};
+use ringbeat_health::watch::{LossWatch, PortAnswers};
+use ringbeat_health::{FaultKind, Observer};
 use ringbeat_policy::desired::Kind;
 
 use super::defects::Defect;
@@ -22,6 +22,10 @@ const FLAP_INTERVAL_NS: u64 = 2000 * MS;
 /// A service tries for so many rounds to get its port, and is restarted so often.
 const BIND_ROUNDS: u32 = 8;
 const RESTARTS: u32 = 5;
+/// After so many rounds a node has certainly had an answer from its client network.
+const ANSWERED_ROUNDS: u32 = 8;
+/// A lossy link loses one of so many probes.
+const LOST_ONE_OF: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct HostChecks {
@@ -32,17 +36,42 @@ pub(super) struct HostChecks {
     /// The answers to the last probes of the ring's ports.
     port_answers: Option<PortAnswers>,
     link_faults: Vec<ringbeat_health::Fault>,
+    /// By link and peer.
+    paths: BTreeMap<(u8, u8), PathMeter>,
+    /// For how many rounds in a row its client network could answer, up to [`ANSWERED_ROUNDS`].
+    answered_rounds: u32,
+}
+
+/// The probes of the current second on one path.
+#[derive(Default)]
+struct PathMeter {
+    sent: u32,
+    lost: u32,
+    loss: LossWatch,
 }
 
 impl World {
     pub(super) fn check_host(&mut self, slot: u8) {
         self.check_ring_ports(slot);
+        let has_answers: bool = self.has_client_answers(slot);
         let local_ns: u64 = self.local_ns(slot);
         let observer = &mut self.statements.observers[usize::from(slot)];
         let supervisor = &self.nodes[usize::from(slot)].daemon.supervisor;
         observer.stalls.note_round(local_ns);
         let ports = (0..self.plan.links).map(|link| LinkPort { link, interface: "hb", error: None });
-        let faults = observer.links.faults(supervisor, ports, |slot| format!("n{slot}"), local_ns);
+        let mut faults = observer.links.faults(supervisor, ports, |slot| format!("n{slot}"), local_ns);
+        for ((link, peer), path) in &mut observer.checks.paths {
+            if self.now_ns.is_multiple_of(1000 * MS) {
+                path.loss.record(std::mem::take(&mut path.sent), std::mem::take(&mut path.lost));
+            }
+            let fault =
+                ringbeat_health::Fault::new(FaultKind::LinkLossy).on_link(*link).about(format!("n{peer}"));
+            faults.extend(path.loss.percent().map(|percent| fault.with(percent)));
+        }
+        let rounds: &mut u32 = &mut observer.checks.answered_rounds;
+        if *rounds < ANSWERED_ROUNDS {
+            *rounds = if has_answers { *rounds + 1 } else { 0 };
+        }
         let mut reports: Vec<Obstacles> = Vec::new();
         if std::mem::replace(&mut observer.checks.link_faults, faults.clone()) != faults {
             reports.push(Obstacles::Faults(Observer::Links, faults));
@@ -55,6 +84,34 @@ impl World {
         for report in reports {
             self.tell_failover(slot, NodeInput::Obstacles(report));
         }
+    }
+
+    /// Counts a heartbeat request, and says whether a lossy link drops it.
+    pub(crate) fn meter_probe(&mut self, slot: u8, link: u8, peer: u8) -> bool {
+        let Some(observer) = self.statements.observers.get_mut(usize::from(slot)) else { return false };
+        let path: &mut PathMeter = observer.checks.paths.entry((link, peer)).or_default();
+        path.sent += 1;
+        let is_lost: bool =
+            link == 1 && self.upper.story.lossy == Some(slot) && path.sent.is_multiple_of(LOST_ONE_OF);
+        path.lost += u32::from(is_lost);
+        is_lost
+    }
+
+    fn has_client_answers(&self, slot: u8) -> bool {
+        self.reaches_router(slot)
+            || (0..self.plan.nodes).any(|peer| peer != slot && self.reaches_node(slot, peer))
+    }
+
+    /// Whether a server gets no answers on a client network on which its daemon has had some.
+    pub(super) fn has_lost_clients(&self, slot: u8) -> bool {
+        self.upper.story.witness != Some(slot)
+            && self.statements.observers[usize::from(slot)].checks.answered_rounds == ANSWERED_ROUNDS
+            && !self.reaches_clients(slot)
+            && !self.has_client_answers(slot)
+    }
+
+    pub(super) fn has_restarted_twice(&self, slot: u8) -> bool {
+        self.statements.observers[usize::from(slot)].checks.portless_rounds >= 2 * BIND_ROUNDS
     }
 
     fn check_ring_ports(&mut self, slot: u8) {

@@ -5,6 +5,7 @@
 mod commands;
 pub(crate) mod defects;
 mod host_checks;
+mod kinds;
 
 use std::collections::BTreeMap;
 
@@ -37,6 +38,8 @@ pub(crate) struct Statements {
     observers: Vec<NodeObserver>,
     /// Since when each has lasted.
     defects: BTreeMap<Defect, u64>,
+    /// When some node last could not ask all others.
+    parted_ns: u64,
     /// By resource: the nodes that serve it.
     servers: BTreeMap<String, u64>,
     /// By resource: when those last changed, or an action on it began.
