@@ -174,7 +174,7 @@ pub(crate) fn build(workspace: &Workspace, profile: Profile, more: &[&str]) -> R
         Profile::Dev => "--examples".to_owned(),
         Profile::Release => "--release --bin ringbeatd-lab".to_owned(),
     };
-    for name in ["ringbeatd", "ringbeat", "ringbeat-lab"].iter().chain(more) {
+    for name in ["ringbeatd", "ringbeat", "ringbeat-postgres", "ringbeat-lab"].iter().chain(more) {
         args += &format!(" --bin {name}");
     }
     cargo_build(workspace, &args)

@@ -66,6 +66,8 @@ enum Simulator {
     Statements,
     /// A replicated database whose agent behaves as pgsql or PAF does, under the lease or with fencing
     Databases,
+    /// The resource kind postgres
+    Postgres,
 }
 
 impl Simulator {
@@ -81,6 +83,7 @@ impl Simulator {
             Self::Holds => "holds_keep_their_promises",
             Self::Statements => "statements_are_true",
             Self::Databases => "databases_keep_their_promises",
+            Self::Postgres => "postgres_keeps_its_promises",
             Self::Stack => "the_stack_keeps_its_promises",
         }
     }

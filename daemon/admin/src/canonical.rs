@@ -21,7 +21,7 @@ pub struct CanonicalConfig<'t> {
 
 /// Reads a text in any accepted spelling. Errors name the line in `text`.
 pub fn canonicalize(text: &str) -> Result<CanonicalConfig<'_>, InvalidConfig> {
-    if let Ok(desired) = toml::from_str(text) {
+    if let Ok(desired) = crate::stored::parse(text) {
         return Ok(CanonicalConfig { text: text.into(), desired });
     }
     let reading = lenient::read::<Desired>(text).map_err(|error| read_error(text, &error))?;
@@ -31,7 +31,7 @@ pub fn canonicalize(text: &str) -> Result<CanonicalConfig<'_>, InvalidConfig> {
     });
     // The cluster runs the stored text, so that text must mean exactly what was read.
     match rewritten.filter(|text| toml::from_str::<Desired>(text).is_ok_and(|it| it == reading.value)) {
-        Some(text) => Ok(CanonicalConfig { text: text.into(), desired: reading.value }),
+        Some(text) => Ok(CanonicalConfig { text: text.into(), desired: reading.value.expand() }),
         None => Err(InvalidConfig::new(
             "cannot convert the text to its canonical spelling; write keys and words as `ringbeat config show` prints them",
         )),

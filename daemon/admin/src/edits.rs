@@ -52,10 +52,11 @@ pub fn add(draft: &mut Draft, defaults: &Meta, fresh: Fresh<'_>) -> Result<(), E
     let (kind, agent) =
         fresh.agent.split_once(':').map_or((fresh.agent, None), |(kind, agent)| (kind, Some(agent)));
     let kind = &*kind.to_ascii_lowercase();
-    if !["address", "service", "systemd", "ocf", "lsb"].contains(&kind) {
+    if !["address", "service", "postgres", "systemd", "ocf", "lsb"].contains(&kind) {
         return Err(EditError::Refused {
             what: format!("`{}` is not a valid agent name", fresh.agent),
-            help: "write address, service, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT".to_owned(),
+            help: "write address, service, postgres, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT"
+                .to_owned(),
         });
     }
     if let Some(list) = draft.list_of(fresh.name) {
@@ -115,6 +116,12 @@ fn write_clone_settings(draft: &mut Draft, name: &str, settings: &[Setting]) -> 
 
 /// Removes a resource, group or clone, with its constraints.
 pub fn remove(draft: &mut Draft, name: &str) -> Result<(), EditError> {
+    let kind = draft.entry("resource", name).and_then(|entry| entry.get("kind")?.as_str().map(str::to_owned));
+    if kind.as_deref() == Some("postgres") {
+        for implied in ringbeat_policy::desired::implied_names(name) {
+            draft.forget(&implied);
+        }
+    }
     if draft.forget(name) { Ok(()) } else { Err(no_such(draft, name)) }
 }
 

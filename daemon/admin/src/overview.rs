@@ -9,7 +9,7 @@ use ringbeat_control::{
     ActReport, FailedAction, FailoverPhase, FailoverReport, FenceDeviceReport, InstanceAction, InstanceState,
     StateReport, StoreState,
 };
-use ringbeat_policy::desired::{Action, Desired, Fence, Role};
+use ringbeat_policy::desired::{Action, Desired, Fence, Resource, Role};
 use ringbeat_policy::plan;
 use ringbeat_policy::plan::{Placement, Plan, Step, Task};
 use ringbeat_policy::signal::{NodeSignal, SignalKind};
@@ -17,6 +17,7 @@ use ringbeat_policy::status::{Instance, Migration, NodeState, NodeStatus, Status
 use serde::Serialize;
 
 use crate::outlook::{is_felt, named};
+use crate::replicas::ServerReport;
 use crate::resource_index::ResourceIndex;
 
 const NO_QUORUM: &str = "no quorum; it may run on other nodes";
@@ -372,6 +373,9 @@ impl Scene<'_> {
                 row.why.clear();
             }
             self.mark_address(&mut row, node);
+            if row.why.is_empty() && self.index.resource(self.name).is_some_and(Resource::is_postgres) {
+                row.why = ServerReport::of(self.name, node, self.status).status;
+            }
         }
         row
     }

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use ringbeat_policy::desired::{Desired, Kind, Role};
+use ringbeat_policy::desired::{Desired, Kind, POSTGRES_AGENT, Role};
 use ringbeat_policy::plan;
 use ringbeat_policy::status::{Instance, Status};
 
@@ -14,6 +14,27 @@ pub struct Replicas<'a> {
     pub following: BTreeSet<&'a str>,
     /// Their nodes.
     pub detached: BTreeSet<&'a str>,
+}
+
+/// What the agent of a `postgres` resource has published of one server.
+#[derive(Debug)]
+pub struct ServerReport {
+    /// In words. Empty before its first monitor.
+    pub status: String,
+    /// None unless it streams.
+    pub lag_bytes: Option<u64>,
+}
+
+impl ServerReport {
+    /// Of this resource on this node.
+    pub fn of(resource: &str, node: &str, status: &Status) -> Self {
+        let attributes = status.nodes.iter().find(|known| known.name == node).map(|known| &known.attributes);
+        let value = |name: &str| attributes?.get(&format!("{resource}-{name}")).map(ToString::to_string);
+        Self {
+            status: value("status").unwrap_or_default(),
+            lag_bytes: value("lag").and_then(|text| text.parse().ok()),
+        }
+    }
 }
 
 /// Each resource that has a promoted instance, with its replicas.
@@ -77,6 +98,7 @@ fn is_detached(agent: &str, replica: &Instance, status: &Status) -> bool {
         "pgsqlms" | "ringbeat:redis" | "ringbeat:mariadb" => {
             replica.promotion_score.is_some_and(|score| score.value() < 0)
         }
+        POSTGRES_AGENT => ServerReport::of(&replica.resource, &replica.node, status).lag_bytes.is_none(),
         _ => false,
     }
 }

@@ -27,7 +27,7 @@ const UNKNOWN_MAX: usize = 64;
 
 /// Parses a configuration in canonical spelling.
 pub fn parse(text: &str) -> Result<Desired, toml::de::Error> {
-    toml::from_str(text)
+    toml::from_str(text).map(Desired::expand)
 }
 
 /// Parses the notes that follow a configuration.
@@ -46,7 +46,7 @@ pub fn in_part(text: &str) -> Desired {
     let mut table = text.parse::<Table>().unwrap_or_default();
     for _ in 0..UNKNOWN_MAX {
         let error = match table.clone().try_into::<Desired>() {
-            Ok(desired) => return desired,
+            Ok(desired) => return desired.expand(),
             Err(error) => error,
         };
         let named = error.message().strip_prefix("unknown field `").and_then(|rest| rest.split_once('`'));
@@ -64,6 +64,7 @@ pub fn in_part(text: &str) -> Desired {
         clones: all(&table, "clone"),
         ..Desired::default()
     }
+    .expand()
 }
 
 /// Takes a key out, wherever it is.

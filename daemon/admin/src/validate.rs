@@ -15,7 +15,7 @@ pub fn proposal(text: &str, before: &str, nodes: &[String]) -> Result<(), Invali
 
 /// Parses a text as daemons read it: in [canonical](crate::canonical) spelling. Checks its form only.
 pub fn parse(text: &str) -> Result<Desired, InvalidConfig> {
-    toml::from_str(text).map_err(|strict| match lenient::read::<Desired>(text) {
+    crate::stored::parse(text).map_err(|strict| match lenient::read::<Desired>(text) {
         Err(error) => read_error(text, &error),
         Ok(_) => InvalidConfig::new(format!(
             "{}; only the canonical spelling is stored, and `ringbeat config apply` converts to it",

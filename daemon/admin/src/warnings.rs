@@ -44,7 +44,9 @@ fn missing_fencing(desired: &Desired) -> Option<Remark> {
 /// Nothing else delays the takeover of a primary or a unit under the lease, and a needless one may cost a rebuild.
 fn short_takeover_delay(desired: &Desired, name: &str) -> Option<Remark> {
     let delay_ms: u64 = effective(desired, name).takeover_delay_ms.unwrap_or(desired.cluster.grace_period_ms);
-    (delay_ms < LEASED_DELAY_MS).then(|| Remark {
+    let rewinds: bool =
+        desired.resources.iter().any(|resource| resource.name == name && resource.is_postgres());
+    (delay_ms < LEASED_DELAY_MS && !rewinds).then(|| Remark {
         is_error: false,
         of: Some(name.to_owned()),
         what: format!("it fails over after a stall or an outage of only {delay_ms} ms"),

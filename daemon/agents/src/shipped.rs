@@ -1,5 +1,6 @@
 //! The OCF agents of the provider `ringbeat`. They are part of the executable, and are installed with the tools, so they are
 //! wherever the daemon is and always have its version. So are the wrappers that correct agents of the provider `heartbeat`.
+//! Only the agent `postgres` is a program of its own, which is installed beside the daemon.
 
 use std::path::{Path, PathBuf};
 
@@ -7,6 +8,7 @@ use crate::metadata::Metadata;
 use crate::order::{Action, Order};
 
 const PROVIDER: &str = "ringbeat";
+const POSTGRES: &str = "postgres";
 const REDIS_WRAPPER: &str = "heartbeat-redis";
 const PAF_NOTIFICATION: &str = "heartbeat-pgsqlms-notify";
 const PAF_PROMOTION: &str = "heartbeat-pgsqlms-promote";
@@ -34,8 +36,9 @@ pub struct ShippedAgent {
 
 impl ShippedAgent {
     /// All of them.
-    pub const ALL: [Self; 2] = [
+    pub const ALL: [Self; 3] = [
         Self { kind: "mariadb", metadata: MARIADB_METADATA },
+        Self { kind: POSTGRES, metadata: include_str!("../ocf/ringbeat-postgres.xml") },
         Self { kind: "redis", metadata: REDIS_METADATA },
     ];
 
@@ -54,9 +57,14 @@ impl ShippedAgent {
         Metadata::parse(self.metadata).ok()
     }
 
-    /// Its executable in the folder of the tools.
+    /// Its executable.
     fn path(self, tools: &Path) -> PathBuf {
-        tools.join(format!("{PROVIDER}-{}", self.kind))
+        let name: String = format!("{PROVIDER}-{}", self.kind);
+        if self.kind == POSTGRES {
+            std::env::current_exe().unwrap_or_default().with_file_name(name)
+        } else {
+            tools.join(name)
+        }
     }
 }
 
@@ -87,7 +95,7 @@ mod tests {
     fn an_installed_agent_prints_the_metadata_that_the_command_has() {
         let tools = tempfile::tempdir().expect("a folder");
         crate::tools::install(tools.path()).expect("they can be written");
-        for agent in ShippedAgent::ALL {
+        for agent in ShippedAgent::ALL.into_iter().filter(|agent| agent.kind != POSTGRES) {
             let output =
                 Command::new("sh").arg(agent.path(tools.path())).arg("meta-data").output().expect("a shell");
             assert_eq!(String::from_utf8_lossy(&output.stdout), agent.metadata);

@@ -26,7 +26,7 @@ impl Adviser {
         match resource.kind? {
             Kind::Ocf => resource.agent.as_deref().and_then(ocf_metadata).map(Self::Agent),
             Kind::Systemd => Some(Self::Systemd),
-            Kind::Address | Kind::Service | Kind::Lsb => None,
+            Kind::Address | Kind::Service | Kind::Lsb | Kind::Postgres => None,
         }
     }
 

@@ -57,6 +57,7 @@ mod resource_move;
 mod resource_operations;
 mod resource_presence;
 mod resource_reload;
+mod rolling_restart;
 mod setup;
 mod simulate;
 mod stale;

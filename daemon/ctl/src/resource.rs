@@ -52,7 +52,9 @@ pub(crate) enum ResourceVerb {
     ///
     /// Example: ringbeat resource add ip address address=10.0.0.9/24
     ///
-    /// Example: ringbeat resource add db ocf:heartbeat:pgsql
+    /// Example: ringbeat resource add db postgres address=10.0.0.9/24
+    ///
+    /// Example: ringbeat resource add web ocf:heartbeat:nginx
     #[command(visible_alias = "create")]
     #[command(override_usage = "ringbeat resource add NAME AGENT [KEY=VALUE]... [-- PROGRAM ARG...]")]
     Add(AddCase),
@@ -114,7 +116,8 @@ pub(crate) enum ResourceVerb {
     Refresh(RefreshOptions),
     /// Restart a resource and the resources that depend on it.
     ///
-    /// The cluster completes the restart if the command is interrupted.
+    /// The cluster completes the restart if the command is interrupted. A postgres resource is restarted one server after the
+    /// other, the primary last; an interruption leaves out the servers whose turn has not come.
     Restart(RestartOptions),
     /// Have a running resource read its own configuration files again.
     ///
@@ -153,7 +156,7 @@ pub(crate) struct PlaceCase {
 pub(crate) struct AddCase {
     /// The name of the new resource.
     name: String,
-    /// address, service, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT.
+    /// address, service, postgres, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT.
     agent: String,
     /// Parameters, meta.KEY=VALUE, clone.KEY=VALUE, utilization.KEY=VALUE.
     #[arg(value_name = "KEY=VALUE")]

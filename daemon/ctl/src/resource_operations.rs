@@ -19,9 +19,10 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::node;
 use crate::operation::{self, OperationChannel, accepted};
+use crate::rolling_restart;
 
 /// How long the commands wait unless told otherwise.
-const TIMEOUT: Span = Span(Duration::from_secs(300));
+pub(crate) const TIMEOUT: Span = Span(Duration::from_secs(300));
 
 #[derive(Debug, Args)]
 pub(crate) struct RestartOptions {
@@ -90,7 +91,10 @@ pub(crate) fn restart(mut cluster: Cluster<'_>, case: &RestartOptions) -> Result
             help: format!("start it with `ringbeat resource enable {name}`"),
         });
     }
-    let node = case.node.as_deref().map(|it| node::known(&cluster, it)).transpose()?;
+    let mut node = case.node.as_deref().map(|it| node::known(&cluster, it)).transpose()?;
+    if node.is_none() {
+        node = rolling_restart::restart_replicas(cluster, &desired, name, &case.manner)?;
+    }
     let words =
         format!("resource restart {name} {}", node.as_deref().unwrap_or_default()).trim_end().to_owned();
     let patience = case.manner.wait.unwrap_or(TIMEOUT);

@@ -143,6 +143,7 @@ pub fn agent_of(resource: &Resource) -> Result<Agent, String> {
     match resource.kind {
         None => Err("`kind` is missing".to_owned()),
         Some(Kind::Address) => Err("an address resource has no agent".to_owned()),
+        Some(Kind::Postgres) => Err("a built-in kind has no `agent`".to_owned()),
         Some(Kind::Service) => service_of(resource).map(|service| Agent::Service(Box::new(service))),
         Some(Kind::Systemd) => named().map(Agent::Systemd),
         Some(Kind::Lsb) => named().map(Agent::Lsb),

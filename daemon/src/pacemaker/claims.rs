@@ -71,7 +71,7 @@ impl Inventory {
                     let (provider, agent) = (provider.to_owned(), agent.to_owned());
                     Subject::Ocf { provider, agent, parameters: parameters.collect() }
                 }
-                Kind::Service => return None,
+                Kind::Service | Kind::Postgres => return None,
             };
             Some(ManagedResource { name: resource.name.clone(), subject })
         });

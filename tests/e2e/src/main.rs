@@ -324,6 +324,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         login_sessions::TESTS,
         databases::TESTS,
         databases::fault_series::TESTS,
+        databases::postgres_kind::TESTS,
         agent_environment::TESTS,
         libraries::TESTS,
         pacemaker::TESTS,

@@ -18,7 +18,7 @@ pub(super) fn binaries(workspace: &Workspace, arch: Architecture, profile: Profi
     crate::bpf::refresh(workspace)?;
     let target = arch.rust_target();
     let mut command = setup::packaging::zigbuild(workspace)?;
-    command.args(["--locked", "-p", "ringbeatd", "-p", "ringbeat"]);
+    command.args(["--locked", "-p", "ringbeatd", "-p", "ringbeat", "-p", "ringbeat-postgres"]);
     command.arg(format!("--target={target}.{}", glibc::BASELINE));
     command.args((profile == Profile::Release).then_some("--release"));
     if let Some(sysroot) = sysroot(workspace, &target)? {

@@ -20,6 +20,8 @@ pub(super) enum FullPart {
     Long,
     /// Upgrades from the earlier releases, and their commands
     Releases,
+    /// The kind postgres with PostgreSQL 18, which micromamba installs from conda-forge
+    Postgres18,
     /// In guests: the tutorial, the tarball and network drivers
     VmInstall,
     /// In guests: NICs, bonds, VLANs, bridges and VRFs through upgrades and network changes
@@ -52,6 +54,13 @@ impl FullPart {
             Self::Releases => {
                 if report.step(budget::BUILD_OLD, || old_releases::build(workspace)) {
                     on_release_build(budget::RELEASES, "releases");
+                }
+            }
+            Self::Postgres18 => {
+                if report.step(budget::BUILD_RELEASE, || {
+                    process::build(workspace, Profile::Release, process::E2E_PROGRAMS)
+                }) {
+                    runner.newest_postgres(budget::POSTGRES_18);
                 }
             }
             Self::VmInstall => _ = runner.guests(budget::VM_INSTALL, "tutorial,tarball,links,dedicated"),

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 
 use super::budget::Phase;
 use super::report::{Report, Tally};
@@ -54,6 +54,35 @@ impl PhaseRunner<'_> {
         let jobs = if sets == "headline" { "4" } else { "3" };
         lab.args(["e2e", "--jobs", jobs, "--set", sets, "--"]).args(self.filter);
         self.report.phase(phase, || self.counted(TIMED, &lab, false)).failed == 0
+    }
+
+    /// The tests of the kind `postgres` that make their own database.
+    pub(super) fn newest_postgres(&self, phase: Phase) {
+        let prefix = self.workspace.root().join("target/postgresql-18");
+        self.report.phase(phase, || {
+            if !prefix.join("bin/postgres").exists() {
+                let mut install: Command = self.workspace.program("micromamba");
+                install
+                    .args([
+                        "create",
+                        "--yes",
+                        "--quiet",
+                        "--channel",
+                        "conda-forge",
+                        "postgresql=18",
+                        "--prefix",
+                    ])
+                    .arg(&prefix);
+                let status = install.status().context("this part needs micromamba")?;
+                ensure!(status.success(), "micromamba cannot install PostgreSQL 18");
+            }
+            let mut lab: Command = self.workspace.program("env");
+            lab.arg(format!("RINGBEAT_PGBIN={}", prefix.join("bin").display()))
+                .arg(self.workspace.lab(Profile::Release).get_program());
+            lab.args(["e2e", "--jobs", "2"])
+                .args(["pair", "stale_copies", "drill", "series"].map(|name| format!("postgres/{name}")));
+            self.counted(TIMED, &lab, false)
+        });
     }
 
     /// A guest whose result does not depend on the host's load.

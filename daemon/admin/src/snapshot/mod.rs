@@ -23,7 +23,7 @@ use ringbeat_policy::status::{NodeState, Status};
 pub use self::event_counter::EventCounter;
 use crate::overview::{self, Overview, Row, Stale};
 use crate::readiness::{MembershipFacts, ReadinessCache, StandbyFacts};
-use crate::replicas::replicas;
+use crate::replicas::{ServerReport, replicas};
 use crate::resource_index::ResourceIndex;
 
 /// The main loop's values, all from one iteration.
@@ -126,6 +126,7 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> ClusterS
     }
     if let Some(status) = &status {
         mark_detached(&mut failover.resources, desired, status);
+        describe_servers(&mut failover.resources, desired, status);
     }
     // A new cluster has no view until all its nodes are heard.
     let is_forming: bool = daemon.view.is_none() && peers.iter().any(|peer| !peer.own && !peer.is_up());
@@ -333,8 +334,8 @@ fn resources(desired: &Desired, rows: Vec<Row>, events: &EventCounter) -> Vec<Re
                 row.why
             },
             next: row.next,
-            detached: false,
             action: row.action,
+            ..InstanceSnapshot::default()
         });
     }
     let mut resources: Vec<ResourceSnapshot> = instances
@@ -383,7 +384,22 @@ fn mark_detached(resources: &mut [ResourceSnapshot], desired: &Desired, status: 
     }
 }
 
+fn describe_servers(resources: &mut [ResourceSnapshot], desired: &Desired, status: &Status) {
+    for name in desired.resources.iter().filter(|it| it.is_postgres()).map(|it| &it.name) {
+        for instance in resources.iter_mut().filter(|it| it.name == *name).flat_map(|it| &mut it.instances) {
+            if let Some(node) = instance.node.as_deref().filter(|_| instance.state.is_running()) {
+                let report = ServerReport::of(name, node, status);
+                instance.status = report.status;
+                instance.lag_bytes = report.lag_bytes.filter(|_| instance.state != InstanceState::Promoted);
+            }
+        }
+    }
+}
+
 fn agent(index: &ResourceIndex<'_>, name: &str) -> String {
+    if index.resource(name).is_some_and(|resource| resource.is_postgres()) {
+        return "postgres".to_owned();
+    }
     let layers = || index.resource(name).into_iter().chain(index.template(name));
     let kind = match layers().find_map(|layer| layer.kind) {
         Some(Kind::Address) => "address",
@@ -391,6 +407,7 @@ fn agent(index: &ResourceIndex<'_>, name: &str) -> String {
         Some(Kind::Systemd) => "systemd",
         Some(Kind::Ocf) => "ocf",
         Some(Kind::Lsb) => "lsb",
+        Some(Kind::Postgres) => "postgres",
         None => "",
     };
     layers()

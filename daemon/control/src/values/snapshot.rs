@@ -322,6 +322,12 @@ pub struct InstanceSnapshot {
     /// It is a replica, and its agent reports that it does not follow the primary.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub detached: bool,
+    /// What the server of a `postgres` resource does, in its agent's words.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub status: String,
+    /// By how much WAL such a server lags, while it streams: 0, or a power of two from 1 MiB on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag_bytes: Option<u64>,
     /// The action that is changing its state now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<InstanceAction>,

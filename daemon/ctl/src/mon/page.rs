@@ -214,6 +214,9 @@ impl Page {
                 Some(words::remark(resource)).filter(|it| !it.is_empty()).map(|it| plain(format!(" ({it})"))),
             );
             self.push(line);
+            for server in words::servers(resource, |_| true) {
+                self.push([plain("      "), server]);
+            }
         }
         if shown.len() < failover.resources.len() {
             let hidden = failover.resources.len() - shown.len();

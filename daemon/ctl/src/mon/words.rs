@@ -141,6 +141,26 @@ pub(crate) fn remark(resource: &ResourceSnapshot) -> String {
     parts.join(", ")
 }
 
+/// A line for each server of a `postgres` resource.
+pub(crate) fn servers(
+    resource: &ResourceSnapshot,
+    is_shown: fn(&InstanceSnapshot) -> bool,
+) -> impl Iterator<Item = Toned> {
+    let mut instances: Vec<&InstanceSnapshot> =
+        resource.instances.iter().filter(|it| !it.status.is_empty() && is_shown(it)).collect();
+    instances.sort_by_key(|it| &it.node);
+    instances.into_iter().map(|it| {
+        let role: &str = if it.state == InstanceState::Promoted { "primary" } else { "replica" };
+        let lag: String = match it.lag_bytes {
+            None => String::new(),
+            Some(0) => ", lag under 1 MiB".to_owned(),
+            Some(bytes) => format!(", lag over {} MiB", bytes >> 20),
+        };
+        let text: String = format!("{}: {role}, {}{lag}", it.node.as_deref().unwrap_or_default(), it.status);
+        (if it.detached { Tone::Warning } else { Tone::Plain }, text)
+    })
+}
+
 /// Why no resources are listed.
 pub(crate) fn no_resources(snapshot: &ClusterSnapshot) -> &'static str {
     if snapshot.nodes.iter().any(|node| node.id == snapshot.status.node_id && node.witness) {

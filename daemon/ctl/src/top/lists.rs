@@ -1,6 +1,6 @@
 //! The panes of the resources and of the events.
 
-use ringbeat_control::{AddressReport, EventRecord, ResourceSnapshot, Severity};
+use ringbeat_control::{AddressReport, EventRecord, InstanceState, ResourceSnapshot, Severity};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::draw::fitted;
@@ -49,6 +49,12 @@ pub(super) fn resources(model: &TopModel) -> PaneContent {
             [("restarts", restarts), ("fail count", failures)].into_iter().filter(|(_, count)| *count != 0)
         {
             row = row.toned(Tone::Warning, format!("{name} {count}  "));
+        }
+        // The row has room for the servers that need attention.
+        for server in words::servers(resource, |instance| {
+            instance.lag_bytes != Some(0) && instance.state != InstanceState::Promoted
+        }) {
+            row = row.with(server).plain("  ");
         }
         Entry {
             key: resource.name.clone(),

@@ -7,6 +7,7 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use super::check::Check;
+use super::postgres::POSTGRES_PARAMETERS;
 use super::{Kind, Resource};
 
 /// `address` resources that the planner puts on one node. The kernel's table has room for more, so that those which leave
@@ -59,8 +60,9 @@ impl Check<'_> {
         let (known, needed, what): (&[&str], &[&str], &str) = match kind {
             Kind::Address => (&ADDRESS, &["address"], "an address"),
             Kind::Service => (&SERVICE_PARAMETERS, &["command"], "a service"),
+            Kind::Ocf if whole.is_postgres() => (&POSTGRES_PARAMETERS, &["address"], "the kind postgres"),
             // Their agents know.
-            Kind::Systemd | Kind::Ocf | Kind::Lsb => return,
+            Kind::Systemd | Kind::Ocf | Kind::Lsb | Kind::Postgres => return,
         };
         for name in needed.iter().filter(|name| !whole.parameters.contains_key(**name)) {
             let hint = format!("add {name} to its parameters");

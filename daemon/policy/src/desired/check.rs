@@ -308,11 +308,11 @@ impl<'a> Check<'a> {
             return;
         }
         let Some(kind) = whole.kind else {
-            let hint = "add kind = \"address\", \"service\", \"systemd\", \"ocf\" or \"lsb\"";
+            let hint = "add kind = \"address\", \"service\", \"postgres\", \"systemd\", \"ocf\" or \"lsb\"";
             return self.fault(&place, "`kind` is missing", hint);
         };
         match (kind, &whole.agent) {
-            (Kind::Address | Kind::Service, Some(_)) => {
+            (Kind::Address | Kind::Service | Kind::Postgres, Some(_)) => {
                 self.fault(&place, "a built-in kind has no agent", "remove `agent`");
             }
             (Kind::Systemd | Kind::Lsb | Kind::Ocf, None) => {

@@ -24,6 +24,7 @@ mod notify;
 mod operations;
 mod outlets;
 mod pattern;
+mod postgres;
 mod property;
 mod reach;
 mod resource;
@@ -58,6 +59,7 @@ pub use notify::{NOTIFY_SCRIPTS_MAX, NotifyScript, NotifyState, STATE_PLACEHOLDE
 pub use operations::known_operations;
 pub use operations::{OperationKind, OperationPhase, StoredOperation};
 pub use pattern::ResourcePattern;
+pub use postgres::{POSTGRES_AGENT, implied_names};
 pub use property::{
     FenceAction, Health, HealthStrategy, NoQuorumPolicy, Node, PlacementStrategy, Properties,
 };

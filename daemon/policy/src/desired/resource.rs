@@ -58,6 +58,8 @@ pub enum Kind {
     Ocf,
     /// A script in `/etc/init.d`.
     Lsb,
+    /// PostgreSQL with replicas and a floating IP. [`Desired::expand`] replaces it by what it stands for.
+    Postgres,
 }
 
 /// What is done to a resource.
@@ -504,7 +506,7 @@ impl Kind {
     /// What keeps a resource of this kind single, unless it says otherwise.
     pub fn fence(self) -> Fence {
         match self {
-            Self::Address | Self::Service => Fence::Lease,
+            Self::Address | Self::Service | Self::Postgres => Fence::Lease,
             Self::Systemd | Self::Ocf | Self::Lsb => Fence::Required,
         }
     }

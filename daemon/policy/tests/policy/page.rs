@@ -17,8 +17,9 @@ use ringbeat_policy::desired::{
 const PAGE: &str = include_str!("../../../../docs/reference/cluster-configuration.md");
 const LIMITS: &str = include_str!("../../../../docs/reference/limits.md");
 const AGENTS: &str = include_str!("../../../../docs/reference/agents.md");
-const GUIDES: [&str; 5] = [
+const GUIDES: [&str; 6] = [
     include_str!("../../../../docs/how-to/resources.md"),
+    include_str!("../../../../docs/how-to/postgresql-agents.md"),
     include_str!("../../../../docs/how-to/postgresql.md"),
     include_str!("../../../../docs/how-to/redis.md"),
     include_str!("../../../../docs/how-to/mariadb.md"),

@@ -19,6 +19,7 @@ mod mutants;
 mod operations;
 mod outages;
 mod pauses;
+mod postgres;
 mod primaries;
 mod protection;
 mod readiness;

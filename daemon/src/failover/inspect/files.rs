@@ -126,7 +126,7 @@ pub(super) fn file(resource: &Resource, host: &Host) -> Option<Finding> {
                 if script.starts_with('/') { script.to_owned() } else { format!("{SCRIPTS}/{script}") };
             program_at(&resource.name, &path, "its script")
         }
-        Kind::Ocf | Kind::Systemd => None,
+        Kind::Ocf | Kind::Systemd | Kind::Postgres => None,
     }
 }
 

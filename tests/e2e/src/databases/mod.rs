@@ -3,10 +3,12 @@
 
 mod comparison;
 mod crashed_primary;
+mod data_disks;
 mod elections;
 pub(super) mod fault_series;
 mod mariadb;
 mod postgres;
+pub(super) mod postgres_kind;
 mod redis;
 mod upgrade;
 mod writer;
@@ -118,6 +120,8 @@ struct Cluster {
     page: Page,
     installation: &'static Installation,
     began: Instant,
+    /// Each node's first directory is a file system of its own.
+    has_data_disks: bool,
 }
 
 impl Cluster {
@@ -138,7 +142,14 @@ impl Cluster {
             writeln!(hosts, "{} {}", node.service_address()?, node.name())?;
         }
         fs::write(lab.dir().join("hosts"), hosts)?;
-        let cluster = Self { fence: Fence::new(&lab)?, lab, page, installation, began: Instant::now() };
+        let cluster = Self {
+            fence: Fence::new(&lab)?,
+            lab,
+            page,
+            installation,
+            began: Instant::now(),
+            has_data_disks: false,
+        };
         cluster.lab.nodes().try_for_each(|node| cluster.mount(node.name()))?;
         Ok(cluster)
     }
@@ -162,7 +173,8 @@ impl Cluster {
                 mount --bind "$disk" "$directory"
             done"#
         );
-        self.shell(node, true, &script).map(drop)
+        self.shell(node, true, &script)?;
+        if self.has_data_disks { self.mount_data_disk(node) } else { Ok(()) }
     }
 
     /// Runs a script on a node, as root or as the database's user. Returns its output.

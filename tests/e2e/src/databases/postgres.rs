@@ -55,7 +55,7 @@ pub(super) fn programs() -> Result<PathBuf> {
 
 /// The how-to page, for that version.
 pub(super) fn page() -> Result<Page> {
-    Ok(Page::read("postgresql.md")?.replace("/usr/lib/postgresql/15", &programs()?.to_string_lossy()))
+    Ok(Page::read("postgresql-agents.md")?.replace("/usr/lib/postgresql/15", &programs()?.to_string_lossy()))
 }
 
 /// The page's configuration for pgsql, with the `meta` line of this section.

@@ -264,6 +264,16 @@ pub(super) const FAMILIES: &[MetricFamily] = &[
         },
     ),
     gauge(
+        "ringbeat_replica_lag_bytes",
+        &["resource", "node"],
+        "The WAL that a replica of a postgres resource has yet to apply, rounded down to a power of two, or to 0 below 1 MiB. Absent unless it streams.",
+        |it, out| {
+            for (_, instance, name, node) in instances(it) {
+                instance.lag_bytes.into_iter().for_each(|bytes| out.count(&[&name, &node], bytes));
+            }
+        },
+    ),
+    gauge(
         "ringbeat_resource_failures",
         &["resource", "node"],
         "The fail count since the last cleanup. Absent while it is 0.",

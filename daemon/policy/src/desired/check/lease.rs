@@ -7,7 +7,7 @@ impl Check<'_> {
     /// A resource or template that asks for the lease itself, with what its template says.
     pub(super) fn lease(&mut self, place: &str, resource: &Resource, is_template: bool) {
         match resource.kind {
-            None | Some(Kind::Address | Kind::Service) => {}
+            None | Some(Kind::Address | Kind::Service | Kind::Postgres) => {}
             Some(Kind::Ocf | Kind::Systemd) if is_template => self.fault(
                 place,
                 "an OCF resource or a systemd unit does not inherit fence = \"lease\"",

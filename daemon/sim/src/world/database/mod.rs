@@ -1,10 +1,11 @@
 //! A replicated database with a client that keeps writing, for the resource `db`.
 //!
 //! The client sits on each primary's own node, so no gate keeps it from a commit. Only synchronous replication does.
-//! `runs` carries out the agents' actions, and `pgsql` and `paf` say what those consist of.
+//! `runs` carries out the agents' actions, and `pgsql` and `paf` say what those consist of. `postgres` runs the shipped decisions of that kind.
 
 mod paf;
 mod pgsql;
+mod postgres;
 mod runs;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -33,6 +34,8 @@ pub(crate) enum DatabaseAgent {
     Pgsql,
     /// Each commit waits for any one replica, and the replicas compare their positions before a promotion.
     Paf,
+    /// The kind `postgres`, perhaps without one of its rules.
+    Postgres(ringbeat_postgres::Mutation),
 }
 
 /// For each write, the timeline of the primary that has made it. Each promotion begins a timeline.
@@ -78,6 +81,7 @@ pub(crate) struct Server {
     boot: u32,
     pgsql: pgsql::ElectionNotes,
     paf: paf::ElectionNotes,
+    postgres: postgres::PostgresServer,
     /// The first one runs.
     runs: VecDeque<AgentRun>,
     known: Option<KnownStatus>,
@@ -87,6 +91,7 @@ impl Server {
     fn stop(&mut self) {
         (self.is_running, self.timeline) = (false, None);
         self.streams.clear();
+        self.postgres.stop();
     }
 }
 
@@ -135,6 +140,9 @@ impl World {
         for slot in &nodes {
             self.follow_machine(*slot);
         }
+        if self.has_postgres() {
+            return self.tick_postgres(&nodes);
+        }
         if self.calm.is_some() && !self.database().is_repaired {
             self.repair_database();
         }
@@ -155,7 +163,7 @@ impl World {
             server.needs_rebuild |= server.timeline.is_some();
             server.runs.clear();
             server.stop();
-        } else if !has_process {
+        } else if !has_process && !server.runs.front().is_some_and(AgentRun::launches_postgres) {
             server.stop();
         }
     }
@@ -184,7 +192,9 @@ impl World {
             (DatabaseAgent::Pgsql, Some(replica)) => {
                 server.streams.get(&replica).map(|stream| stream.confirmed)
             }
-            (DatabaseAgent::Paf, _) => server.streams.values().map(|stream| stream.confirmed).max(),
+            (DatabaseAgent::Paf | DatabaseAgent::Postgres(_), _) => {
+                server.streams.values().map(|stream| stream.confirmed).max()
+            }
         };
         if let Some(length) = length
             && !self.database().is_repaired
@@ -253,6 +263,9 @@ impl World {
     /// Whether the agent, by its own rules, promotes the instance of none of these nodes.
     pub(crate) fn lacks_database_candidate(&self, nodes: u64) -> bool {
         let Some(database) = &self.upper.database else { return false };
+        if self.has_postgres() {
+            return self.lacks_postgres_candidate(nodes);
+        }
         !bits(nodes).any(|slot| {
             let server: &Server = &database.servers[usize::from(slot)];
             let Some(desired) = self.nodes[usize::from(slot)].daemon.failover.controller().desired() else {
@@ -260,7 +273,7 @@ impl World {
             };
             let is_eligible: bool = match database.agent {
                 DatabaseAgent::Pgsql => pgsql::may_be_elected(&desired.notes, slot),
-                DatabaseAgent::Paf => paf::has_score(&desired.notes, slot),
+                DatabaseAgent::Paf | DatabaseAgent::Postgres(_) => paf::has_score(&desired.notes, slot),
             };
             is_eligible && (server.is_running || !server.needs_rebuild)
         })

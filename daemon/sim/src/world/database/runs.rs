@@ -12,6 +12,7 @@ use ringbeat_policy::status::{NodeState, Status};
 
 use super::paf::PafStep;
 use super::pgsql::PgsqlStep;
+use super::postgres::PostgresRun;
 use super::{DATABASE, DatabaseAgent, Server};
 use crate::world::World;
 use crate::world::hands::Fate;
@@ -35,6 +36,7 @@ pub(super) enum Step {
     Fail,
     Pgsql(PgsqlStep),
     Paf(PafStep),
+    Postgres(Box<PostgresRun>),
 }
 
 impl Step {
@@ -61,7 +63,7 @@ pub(super) fn notified_nodes(act: &Act, list: &str) -> Vec<u8> {
 /// What the tools answer on one node.
 #[derive(Clone, Debug)]
 pub(super) struct KnownStatus {
-    status: Status,
+    pub(super) status: Status,
     pub(super) notes: Notes,
 }
 
@@ -101,6 +103,13 @@ pub(super) struct AgentRun {
     until_ns: Option<u64>,
     /// The tool's call that waits for its answer.
     call: Option<u64>,
+}
+
+impl AgentRun {
+    /// Whether it is a start of the kind `postgres`, whose server may run before the start has ended.
+    pub(super) fn launches_postgres(&self) -> bool {
+        self.act.task == Task::Start && self.steps.iter().any(|step| matches!(step, Step::Postgres(_)))
+    }
 }
 
 impl World {
@@ -193,10 +202,12 @@ impl World {
                 return match self.database().agent {
                     DatabaseAgent::Pgsql => self.pgsql_action(slot, act),
                     DatabaseAgent::Paf => self.paf_action(slot, act),
+                    DatabaseAgent::Postgres(mutation) => self.postgres_action(slot, act, mutation),
                 };
             }
             Step::Pgsql(step) => return self.pgsql_step(slot, act, step),
             Step::Paf(step) => return self.paf_step(slot, step),
+            Step::Postgres(run) => return self.postgres_step(slot, run),
             Step::StartServer if self.server(slot).needs_rebuild => return vec![Step::Fail],
             Step::StartServer => self.server(slot).is_running = true,
             Step::StopServer => self.server(slot).stop(),
@@ -242,6 +253,8 @@ impl World {
     /// Makes the machine's process what the server is, for the verdict of a probe or a monitor.
     fn show_server(&mut self, slot: u8, key: &Key) {
         let &mut Server { is_running, timeline, .. } = self.server(slot);
+        // An instance of the kind `postgres` runs without a server too.
+        let is_running: bool = is_running || self.has_postgres();
         let machine = &mut self.upper.machines[usize::from(slot)];
         let Some(process) = machine.agents.running.get_mut(key) else { return };
         if is_running {

@@ -35,6 +35,7 @@ pub(crate) fn missing(world: &World) -> Option<String> {
         .iter()
         .find_map(|resource| wrong(world, desired, &resource.name))
         .or_else(|| unrest(world))
+        .or_else(|| world.unhealed_postgres())
 }
 
 fn wrong(world: &World, desired: &Desired, name: &str) -> Option<String> {

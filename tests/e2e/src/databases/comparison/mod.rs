@@ -31,11 +31,11 @@ const SHORT_MONITOR_MS: u32 = 1000;
 /// A resource has run at least so long before it is killed.
 const REST: Duration = Duration::from_secs(3);
 
-fn runs() -> u32 {
+pub(super) fn runs() -> u32 {
     env::var("RINGBEAT_RUNS").ok().and_then(|runs| runs.parse().ok()).unwrap_or(3).max(1)
 }
 
-fn print_result(label: &str, mut outages: Vec<Duration>) {
+pub(super) fn print_result(label: &str, mut outages: Vec<Duration>) {
     outages.sort();
     let all: Vec<String> = outages.iter().map(|outage| format!("{:.2}", outage.as_secs_f64())).collect();
     println!("- {label}: median {} s of {}", all[all.len() / 2], all.join(", "));

@@ -25,6 +25,7 @@ use crate::{
     databases::{
         Cluster, NODES, first,
         postgres::{PAF, PGSQL, page},
+        postgres_kind,
         writer::FLOATING_IP,
     },
     support::{resources::report, systemd},
@@ -44,6 +45,8 @@ pub(super) const LOCK_FILE: &str = "/var/lib/postgresql/ha/tmp/PGSQL.lock";
 pub(super) enum Agent {
     Pgsql,
     Paf,
+    /// The kind `postgres`, which gets no repair. Its nodes have disks that lose unsynced data.
+    Kind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +65,9 @@ pub(super) struct RepairCounts {
     pub(super) cleaned_replicas: usize,
     /// pgsql had no synchronous replica when its primary failed.
     pub(super) unlocked_primaries: usize,
+    /// The kind `postgres` does these two by itself.
+    pub(super) rewinds: usize,
+    pub(super) new_copies: usize,
 }
 
 pub(super) struct Database {
@@ -85,6 +91,39 @@ impl Database {
     pub(super) fn new(ctx: &Ctx, agent: Agent, protection: Protection) -> Result<Self> {
         // Heartbeats at the rate of `lan` would take much of the CPU time that the agents need.
         let spec = LabSpec { profile: "wan".to_owned(), ..systemd::servers(ctx)? };
+        let cluster: Cluster = if agent == Agent::Kind {
+            Self::with_kind(spec)?
+        } else {
+            Self::with_agent(spec, agent, protection)?
+        };
+        cluster.shell(cluster.roles(3)?[0], false, CREATE_TABLE)?;
+
+        let mut database = Self {
+            clients: Clients::start(&cluster.lab)?,
+            cluster,
+            repairs: RepairCounts::default(),
+            agent,
+            roles: NODES,
+            primaries: BTreeSet::new(),
+            candidate: NODES[0],
+            faults: Vec::new(),
+            injected: 0,
+        };
+        database.restore_replicas()?;
+        Ok(database)
+    }
+
+    fn with_kind(spec: LabSpec) -> Result<Cluster> {
+        let mut cluster =
+            Cluster::without_daemons(spec, &postgres_kind::INSTALLATION, postgres_kind::page()?)?;
+        cluster.add_data_disks()?;
+        cluster.start_daemons(&NODES)?;
+        cluster.shell("n1", true, &postgres_kind::add_command())?;
+        postgres_kind::healed(&cluster, 3)?;
+        Ok(cluster)
+    }
+
+    fn with_agent(spec: LabSpec, agent: Agent, protection: Protection) -> Result<Cluster> {
         let (installation, heading) =
             if agent == Agent::Paf { (&PAF, "With PAF") } else { (&PGSQL, "With pgsql") };
         let cluster = Cluster::without_daemons(spec, installation, page()?)?;
@@ -107,21 +146,7 @@ impl Database {
             write!(text, "[[fence_device]]\nname = \"power\"\nagent = {:?}\n", cluster.fence.agent())?;
         }
         cluster.apply(&text.replace("timeout_ms = 60000", ACTION_TIMEOUT))?;
-        cluster.shell(cluster.roles(3)?[0], false, CREATE_TABLE)?;
-
-        let mut database = Self {
-            clients: Clients::start(&cluster.lab)?,
-            cluster,
-            repairs: RepairCounts::default(),
-            agent,
-            roles: NODES,
-            primaries: BTreeSet::new(),
-            candidate: NODES[0],
-            faults: Vec::new(),
-            injected: 0,
-        };
-        database.restore_replicas()?;
-        Ok(database)
+        Ok(cluster)
     }
 
     pub(super) fn finish(self) -> Result<()> {
@@ -295,7 +320,10 @@ impl Database {
     fn unlock_last_primary(&mut self, status: &Status) -> Result<()> {
         let is_refused = |node: &str| instance(status, node).is_some_and(is_left_stopped);
         let has_primary: bool = status.instances.iter().any(|it| it.role == Role::Promoted);
-        if self.agent == Agent::Paf || self.injected < 2 || has_primary || !NODES.into_iter().any(is_refused)
+        if self.agent != Agent::Pgsql
+            || self.injected < 2
+            || has_primary
+            || !NODES.into_iter().any(is_refused)
         {
             return Ok(());
         }
@@ -334,7 +362,8 @@ impl Database {
             let stream = |node: &str| streams.iter().find_map(|row| row.strip_prefix(node));
             for node in replicas {
                 let is_stopped: bool = instance(&status, node).is_some_and(is_left_stopped);
-                if (is_stopped || stream(node).is_none())
+                if it.agent != Agent::Kind
+                    && (is_stopped || stream(node).is_none())
                     && !repaired.contains(node)
                     && it.repair(node, is_stopped)?
                 {
@@ -349,9 +378,16 @@ impl Database {
             let states = replicas.map(|node| (stream(node), score(node) > Some(Score::ZERO)));
             Ok(match it.agent {
                 Agent::Pgsql => states == [(Some("|sync"), true), (Some("|async"), false)],
-                Agent::Paf => states == [(Some("|quorum"), true); 2],
+                Agent::Paf | Agent::Kind => states == [(Some("|quorum"), true); 2],
             })
         })?;
+        // What the rewinds have kept would fill the disks.
+        for node in NODES.into_iter().filter(|_| self.agent == Agent::Kind) {
+            let kept: String =
+                self.cluster.shell(node, false, "cd db/data.ringbeat; ls -d *-*; rm -rf *-*")?;
+            self.repairs.rewinds += kept.matches("discarded-wal-").count();
+            self.repairs.new_copies += kept.matches("stale-").count();
+        }
         (self.primaries, self.candidate, self.injected) = ([self.roles[0]].into(), self.roles[0], 0);
         self.take(Step::AwaitWrites)
     }
@@ -408,6 +444,9 @@ impl Database {
     }
 
     fn print_state(&self) {
+        if self.agent == Agent::Kind {
+            return println!("{}", postgres_kind::state(&self.cluster));
+        }
         let script = format!("timeout 5 ringbeat mon -1; timeout 5 ringbeat attribute; {}", server_log(25));
         for node in NODES {
             let state = self.cluster.shell(node, true, &format!("set +e; exec 2>&1; {script}; true"));

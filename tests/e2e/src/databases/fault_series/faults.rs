@@ -24,6 +24,8 @@ pub(super) enum Fault {
     HungServer,
     /// The node is frozen and silent, as a paused guest.
     StalledNode,
+    /// The database's own disk has no free block. Only the kind `postgres` has such a disk.
+    FullDisk,
 }
 
 const FAULTS: [Fault; 8] = [
@@ -41,7 +43,8 @@ impl Fault {
     pub(super) fn inject(self, cluster: &Cluster, name: &str) -> Result<()> {
         let node = cluster.lab.node(name)?;
         match self {
-            Self::PowerCut => cluster.lab.turn_off(name).map(drop),
+            Self::PowerCut => cluster.cut_power(name),
+            Self::FullDisk => cluster.fill_data_disk(name),
             Self::Partition | Self::Isolation => self.cut(cluster, name),
             Self::DeadDaemon => node.kill().map(drop),
             Self::RestartedDaemon => node.signal(Signal::KILL).map(drop),
@@ -68,6 +71,7 @@ impl Fault {
     pub(super) fn heal(self, cluster: &Cluster, name: &str) -> Result<()> {
         cluster.lab.heal(Some(name))?;
         match self {
+            Self::FullDisk => cluster.free_data_disk(name),
             Self::HungServer => signal_server(cluster, name, "CONT"),
             Self::StalledNode => Ok(fs::write(cluster.lab.node(name)?.cgroup()?.join("cgroup.freeze"), "0")?),
             _ => Ok(()),
@@ -112,6 +116,16 @@ pub(super) enum Step {
 pub(super) fn steps_of(seed: u64) -> Vec<Step> {
     let mut random = Rng::with_seed(seed);
     if seed.is_multiple_of(3) { double_fault(&mut random) } else { single_fault(&mut random) }
+}
+
+/// The same, with a full disk in the place of some single faults.
+pub(super) fn steps_with_full_disks(seed: u64) -> Vec<Step> {
+    let target: Target = match seed % 12 {
+        1 => Target::Primary,
+        7 => Target::Successor,
+        _ => return steps_of(seed),
+    };
+    vec![Step::Inject(Fault::FullDisk, target), Step::Pause(Duration::from_secs(2)), Step::AwaitWrites]
 }
 
 fn any_fault(random: &mut Rng) -> Fault {

@@ -1,4 +1,4 @@
-//! Single and double faults of PostgreSQL, with pgsql and PAF, under the lease and with fencing.
+//! Single and double faults of PostgreSQL, as the kind `postgres`, and with pgsql and PAF under the lease and with fencing.
 //!
 //! Every primary must have every acknowledged write, and a primary must serve once the faults have ended. The long series
 //! have `RINGBEAT_RUNS` runs, whose seeds count up from `RINGBEAT_SEED`.
@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use self::{
     database::{
-        Agent::{self, Paf, Pgsql},
+        Agent::{self, Kind, Paf, Pgsql},
         Database, LOCK_FILE,
         Protection::{self, Fencing, Lease},
     },
@@ -19,7 +19,7 @@ use self::{
         Fault,
         Step::{self, AwaitPromotion, AwaitStop, AwaitWrites, Heal, Inject},
         Target::{OtherReplica, Primary, Successor},
-        steps_of,
+        steps_of, steps_with_full_disks,
     },
 };
 use super::{HOURS, LONG, SERIES};
@@ -30,6 +30,7 @@ pub(crate) const TESTS: &[Test] = &[
     quick("databases/faults_of_fenced_pgsql", |ctx| scripted(ctx, Pgsql, Fencing, FORMER_PRIMARY_RETURNS)),
     quick("databases/faults_of_leased_paf", |ctx| scripted(ctx, Paf, Lease, STALE_REPLICA_RETURNS)),
     quick("databases/faults_of_fenced_paf", |ctx| scripted(ctx, Paf, Fencing, FORMER_PRIMARY_RETURNS)),
+    long("postgres/series", |ctx| series(ctx, Kind, Lease)),
     long("databases/series_of_leased_pgsql", |ctx| series(ctx, Pgsql, Lease)),
     long("databases/series_of_fenced_pgsql", |ctx| series(ctx, Pgsql, Fencing)),
     long("databases/series_of_leased_paf", |ctx| series(ctx, Paf, Lease)),
@@ -93,7 +94,7 @@ fn series(ctx: &Ctx, agent: Agent, protection: Protection) -> Result<()> {
     let runs: u64 = setting("RINGBEAT_RUNS")?.unwrap_or(DEFAULT_RUNS);
     let mut database = Database::new(ctx, agent, protection)?;
     for seed in first_seed..first_seed + runs {
-        let steps: Vec<Step> = steps_of(seed);
+        let steps: Vec<Step> = if agent == Kind { steps_with_full_disks(seed) } else { steps_of(seed) };
         database.cluster.step(&format!("seed {seed}: {steps:?}"));
         let writes: usize = database.run(&steps).with_context(|| format!("seed {seed}"))?;
         database.cluster.step(&format!("seed {seed} has passed, and all {writes} writes are there"));

@@ -24,7 +24,7 @@ impl Own {
                 self.reloadable.get(definition.agent.as_ref()?).filter(|all| !all.is_empty())?.clone()
             }
             Kind::Service => SERVICE_RELOADABLE.map(str::to_string).to_vec(),
-            Kind::Address | Kind::Systemd | Kind::Lsb => return None,
+            Kind::Address | Kind::Systemd | Kind::Lsb | Kind::Postgres => return None,
         };
         // The side of the gate on which it was started is part of its digest.
         let is_leased = digest_of(definition, Fence::Lease, &[]) == record.definition;

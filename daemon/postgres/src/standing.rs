@@ -1,0 +1,79 @@
+//! What an instance reports to the cluster: whether it may be promoted, and what its server does.
+
+use crate::{NodeId, NodeSet};
+
+/// The result of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Standing {
+    /// For the planner.
+    pub score: Score,
+    /// For the administrator.
+    pub state: ServerState,
+}
+
+/// The claim to the promoted role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Score {
+    /// It may lack an acknowledged write.
+    Never,
+    /// It can get every acknowledged write from the other replicas.
+    Successor,
+    /// It has been the primary, so its promotion makes no rewind necessary.
+    LastPrimary,
+    /// It is the primary.
+    Primary,
+}
+
+impl Score {
+    /// As the attribute's value. No location constraint outweighs `Never`.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Never => "-INFINITY",
+            Self::Successor => "100",
+            Self::LastPrimary => "200",
+            Self::Primary => "1000",
+        }
+    }
+}
+
+/// What a server does, or waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ServerState {
+    /// It is the primary, and a commit waits for any one of these replicas.
+    Primary(NodeSet),
+    /// It follows this primary.
+    Streaming(NodeId),
+    /// It should follow this primary, and gets nothing.
+    Disconnected(NodeId),
+    /// It may be promoted.
+    Ready,
+    /// It is down, or accepts no connection yet.
+    Starting,
+    /// Its data is being created, copied or rewound.
+    Busy,
+    /// Only these nodes, together, or the last primary are known to have every acknowledged write.
+    AwaitsWrites {
+        /// The last primary.
+        primary: NodeId,
+        /// The holders that do not answer.
+        missing: NodeSet,
+    },
+    /// It has no usable data, and there is no primary to copy.
+    AwaitsPrimary(NodeId),
+    /// These nodes have yet to say whether they have data.
+    AwaitsReports(NodeSet),
+    /// Its directory has another database, or something else.
+    ForeignData,
+    /// These nodes have different databases, or something else in their directories.
+    DifferentData(NodeSet),
+    /// These nodes have copies of one database, of which the newest is unknown.
+    AmbiguousData(NodeSet),
+    /// It runs as a primary, and the cluster has recorded another.
+    Superseded,
+}
+
+impl ServerState {
+    pub(crate) const fn with(self, score: Score) -> Standing {
+        Standing { score, state: self }
+    }
+}
