@@ -18,7 +18,7 @@ use crate::sys::resident::resident_kib;
 /// So long after any work it looks at its memory, in ns.
 const SHED_NS: u64 = 200_000_000;
 /// Between two times that it gives back, in ns.
-const SHED_PAUSE_NS: u64 = 5_000_000_000;
+const SHED_PAUSE_NS: u64 = 2_000_000_000;
 /// With less nothing is given back, in KiB: code that is needed again costs a page fault, in whatever thread.
 const SHED_FROM_KIB: u64 = 9 << 10;
 
