@@ -123,9 +123,33 @@ impl Run {
 
         // Until a replica has its timeline, only the new primary is known to have all writes.
         let mut holders: NodeSet = compared;
-        if holders.is_empty() || self.mutation != Mutation::NewPrimaryNoHolder {
-            holders.insert(own);
-        }
+        holders.insert(own);
         Step::Store(PrimaryRecord { system_id: record.system_id, primary: own, holders })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Action, ClusterFacts, Receiver};
+
+    /// The simulator's timelines never have the same number, so it cannot show why the new primary is a holder.
+    #[test]
+    fn the_candidate_waits_for_a_detached_holder_and_becomes_a_holder_itself() {
+        let detached = ReplicaFacts { source: None, receiver: Receiver::Absent, position: Some(50) };
+        let record = PrimaryRecord { system_id: 7, primary: 1, holders: [2, 3].into() };
+        let cluster =
+            ClusterFacts { own: 2, record: Some(record), running: [2, 3].into(), ..ClusterFacts::default() };
+        let facts = Facts { cluster, server: ServerFacts::Replica(detached), elapsed_ms: 0 };
+        let mut run = Run::new(Action::Promote, Durability::Synchronous, Mutation::None);
+        for receiver in [Receiver::Streaming(1), Receiver::Connecting] {
+            assert_eq!(run.next(facts.clone()), Step::Ask(3));
+            run.take_answer(3, Some(ReplicaFacts { receiver, ..detached }));
+            assert_eq!(run.next(facts.clone()), Step::Wait);
+        }
+        run.take_answer(3, Some(detached));
+        let record = PrimaryRecord { system_id: 7, primary: 2, holders: [2, 3].into() };
+        let steps = [Step::Store(record), Step::SetSynchronous([3].into()), Step::Promote, Step::Wait];
+        assert_eq!(steps.clone().map(|_| run.next(facts.clone())), steps);
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    CopyFacts, DataFacts, Facts, NodeId, NodeSet, PrimaryRecord, Run, Score, ServerFacts, ServerState, Step,
+    Action, CopyFacts, DataFacts, Facts, NodeId, NodeSet, PrimaryRecord, Run, Score, ServerFacts,
+    ServerState, Step,
 };
 
 impl Run {
@@ -11,7 +12,7 @@ impl Run {
     pub(crate) fn become_first(&self, facts: &Facts) -> Step {
         let cluster = &facts.cluster;
         let unready = |state: ServerState| Step::Done(state.with(Score::Never));
-        match if cluster.is_forced { Ok(cluster.own) } else { choose(&cluster.data) } {
+        match if cluster.is_forced { Ok(cluster.own) } else { choose(&cluster.data, &cluster.running) } {
             Ok(node) if node == cluster.own => {}
             Ok(node) => return unready(ServerState::AwaitsPrimary(node)),
             Err(state) => return unready(state),
@@ -20,7 +21,12 @@ impl Run {
             (ServerFacts::Down(DataFacts::Copy(copy)), _) => copy.system_id,
             // Only a copy of the recorded database is started.
             (ServerFacts::Starting { .. } | ServerFacts::Replica(_), Some(record)) => record.system_id,
-            (ServerFacts::Down(DataFacts::Empty), _) if !self.has_begun_job => return Step::Create,
+            // During a start, the other instances may not count as running yet.
+            (ServerFacts::Down(DataFacts::Empty), _)
+                if self.action != Action::Start && !self.has_begun_job =>
+            {
+                return Step::Create;
+            }
             (ServerFacts::Down(DataFacts::Empty), _) => return unready(ServerState::Starting),
             (ServerFacts::Busy, _) => return unready(ServerState::Busy),
             _ => return unready(ServerState::ForeignData),
@@ -29,12 +35,13 @@ impl Run {
     }
 }
 
-fn choose(reports: &BTreeMap<NodeId, Option<DataFacts>>) -> Result<NodeId, ServerState> {
+/// Without any data, it is the first node that has an instance.
+fn choose(reports: &BTreeMap<NodeId, Option<DataFacts>>, running: &NodeSet) -> Result<NodeId, ServerState> {
     let nodes_with = |is_meant: fn(&Option<DataFacts>) -> bool| -> NodeSet {
         reports.iter().filter(|(_, data)| is_meant(data)).map(|(node, _)| *node).collect()
     };
     let silent: NodeSet = nodes_with(Option::is_none);
-    let Some(first) = reports.keys().next().filter(|_| silent.is_empty()) else {
+    let Some(first) = running.first().filter(|_| silent.is_empty()) else {
         return Err(ServerState::AwaitsReports(silent));
     };
     let filled: NodeSet = nodes_with(|data| *data != Some(DataFacts::Empty));
@@ -72,7 +79,7 @@ mod tests {
     const PRIMARY: CopyFacts = CopyFacts { was_primary: true, ..REPLICA };
 
     fn chosen(reports: [Option<DataFacts>; 3]) -> Result<NodeId, ServerState> {
-        choose(&(1..).zip(reports).collect())
+        choose(&(1..).zip(reports).collect(), &[1, 2, 3].into())
     }
 
     fn copy(facts: CopyFacts) -> Option<DataFacts> {

@@ -10,8 +10,10 @@ use crate::{
 /// The actions that decide something. A demotion and a stop only shut the server down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A monitor or a start: keeps the server in its role.
+    /// A monitor: keeps the server in its role.
     Tend,
+    /// The same as the instance starts.
+    Start,
     /// The notification before these nodes' instances stop.
     Release(NodeSet),
     /// The notification before this node's promotion.
@@ -65,8 +67,6 @@ pub enum Mutation {
     ListBeforeStore,
     /// A holder is dropped before another has its writes.
     DroppedEarly,
-    /// A new primary does not count as a holder.
-    NewPrimaryNoHolder,
 }
 
 /// What one action has learnt and done so far.
@@ -126,7 +126,7 @@ impl Run {
             (_, ServerFacts::Primary(primary)) => self.tend_primary(&facts, primary),
             (Action::Promote, _) => self.promote(&facts),
             (Action::Prepare(candidate), _) => self.prepare(&facts, *candidate),
-            (Action::Tend | Action::Release(_), _) => self.tend_replica(&facts),
+            (Action::Tend | Action::Start | Action::Release(_), _) => self.tend_replica(&facts),
         };
         match &step {
             Step::Store(record) => self.stored = Some(record.clone()),

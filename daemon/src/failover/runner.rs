@@ -197,11 +197,12 @@ impl ActionRunner {
             desired.resources.iter().any(|it| matches!(it.kind, Some(Kind::Ocf) | None))
         };
         if self.outdated_ns.take().is_some()
-            && let Some(desired) = controller.desired().filter(has_agents)
+            && let Some(desired) = controller.desired().filter(|it| has_agents(it) || self.informed.is_some())
             && let Some(status) = controller.machine().agent_status(boot_ns())
         {
             self.agents.inform(known(controller.nodes().own, &controller.nodes().names, desired, &status));
-            self.informed = Some((controller.view(), controller.version()));
+            // The stop of the last agent still learns that its resource was removed.
+            self.informed = has_agents(&desired).then(|| (controller.view(), controller.version()));
         }
     }
 }

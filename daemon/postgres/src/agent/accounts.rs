@@ -61,6 +61,11 @@ impl PeerLogin {
         )
     }
 
+    /// For PostgreSQL's tools. Under the node's name, the WAL stream of a copy would acknowledge commits.
+    pub(super) fn tool_conninfo(&self) -> String {
+        format!("{} application_name='ringbeat copy'", self.conninfo())
+    }
+
     pub(super) fn password(&self) -> Result<String> {
         let text: String = fs::read_to_string(&self.password_file)
             .with_context(|| format!("cannot read {}", self.password_file.display()))?;
@@ -92,6 +97,7 @@ pub(super) fn keep(session: &mut Session, cluster: &Cluster) -> Result<()> {
     let mut statements: Vec<String> = Vec::new();
     if roles.remove(GROUP_ROLE).is_none() {
         statements.push(format!("CREATE ROLE {GROUP_ROLE} IN ROLE pg_monitor, pg_checkpoint"));
+        statements.push(format!("GRANT CONNECT ON DATABASE postgres TO {GROUP_ROLE}"));
         statements.push(format!("GRANT EXECUTE ON FUNCTION {FILE_FUNCTIONS} TO {GROUP_ROLE}"));
     }
     for node in cluster.names.keys() {

@@ -40,6 +40,8 @@ pub(super) struct Cluster {
     pub(super) own: NodeId,
     /// The nodes that can run resources.
     pub(super) names: BTreeMap<NodeId, String>,
+    /// The configuration still has the resource.
+    is_configured: bool,
     members: NodeSet,
     running: NodeSet,
     promoted: NodeSet,
@@ -70,6 +72,7 @@ impl Cluster {
             }
             match line.splitn(4, ' ').collect::<Vec<&str>>()[..] {
                 ["own", name] => own = name,
+                ["resource", name, _] => cluster.is_configured |= name == resource,
                 ["node", id, name, state] if let Ok(id) = id.parse() => {
                     cluster.names.insert(id, name.to_owned());
                     cluster.members.extend((state == "member").then_some(id));
@@ -147,6 +150,21 @@ impl Cluster {
     /// Returns once a majority has it on disk. If that cannot be, the daemon ends this process.
     pub(super) fn store(&mut self, record: &PrimaryRecord) -> Result<()> {
         self.change(self.record_key(), Some(&record.to_string()))
+    }
+
+    /// The last primary of a resource that was removed takes the record with it. The data may be used elsewhere before the name
+    /// returns, and must then be compared anew.
+    pub(super) fn forget_if_removed(&mut self) -> Result<()> {
+        if !self.is_configured
+            && self.record().is_ok_and(|record| record.is_some_and(|it| it.primary == self.own))
+        {
+            self.change(self.record_key(), None)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn runs_on(&self, node: NodeId) -> bool {
+        self.running.contains(&node)
     }
 
     /// Sets or removes an attribute of this node, unless it is so already.

@@ -21,7 +21,15 @@ pub(super) const SOURCE: &str = "ringbeat.source";
 const NO_REPLICA: &str = "ANY 1 (ringbeat_none)";
 /// With PostgreSQL's own timeouts, a dead replica stalls commits for a minute. A rewind needs the WAL since the last common checkpoint.
 const DEFAULTS: &str = "wal_sender_timeout = 5s\nwal_receiver_timeout = 5s\nwal_keep_size = 512MB\n";
-const ENFORCED: [(&str, &str); 8] = [
+/// Every server starts as a replica, so a target that is left from a restore would end its replay. And a slow `restore_command` would
+/// keep it from showing that it has found the end of its WAL.
+const ENFORCED: [(&str, &str); 14] = [
+    ("recovery_target", ""),
+    ("recovery_target_lsn", ""),
+    ("recovery_target_name", ""),
+    ("recovery_target_time", ""),
+    ("recovery_target_xid", ""),
+    ("restore_command", ""),
     ("listen_addresses", "*"),
     ("hot_standby", "on"),
     ("wal_log_hints", "on"),
@@ -32,6 +40,16 @@ const ENFORCED: [(&str, &str); 8] = [
     ("wal_retrieve_retry_interval", "50ms"),
 ];
 const OTHERS_ENFORCED: [&str; 4] = ["port", "primary_conninfo", "synchronous_standby_names", SOURCE];
+/// A replica does not start with less than its control file has. The settings, and their names there.
+const LIMITS: [(&str, &str); 5] = [
+    ("max_connections", "max_connections"),
+    ("max_worker_processes", "max_worker_processes"),
+    ("max_wal_senders", "max_wal_senders"),
+    ("max_prepared_transactions", "max_prepared_xacts"),
+    ("max_locks_per_transaction", "max_locks_per_xact"),
+];
+/// It has the path of the running server's pg_hba.conf.
+const RULES_PATH_FILE: &str = "hba_file";
 const RULES_HEADING: &str = "# Ringbeat needs the next three rules, and adds them again if they are missing.";
 
 fn line(name: &str, value: &str) -> String {
@@ -67,6 +85,12 @@ fn write_role(settings: &Settings, source: &str, conninfo: &str, names: &str) ->
 /// The node that the files say to follow.
 pub(super) fn written_source(settings: &Settings) -> Option<NodeId> {
     fs::read_to_string(settings.runtime.join(ROLE_FILE)).ok()?.split('\'').nth(1)?.parse().ok()
+}
+
+/// The list that the files have.
+pub(super) fn written_standby_names(settings: &Settings) -> Option<String> {
+    let text: String = fs::read_to_string(settings.runtime.join(ROLE_FILE)).ok()?;
+    Some(text.lines().last()?.split('\'').nth(1)?.to_owned())
 }
 
 pub(super) fn standby_names(cluster: &Cluster, list: &NodeSet) -> String {
@@ -138,18 +162,39 @@ pub(super) fn prepare_start(settings: &Settings, programs: &Programs) -> Result<
 
     // The default place of pg_hba.conf is the directory of `-D`.
     let directory: &Path = user_file.parent().unwrap_or(&settings.data);
-    let arguments: Vec<String> = vec![
+    let mut arguments: Vec<String> = vec![
         "-D".to_owned(),
         directory.display().to_string(),
         format!("--config-file={}", main_file.display()),
     ];
-    let rules: String = output(programs.command("postgres").args(["-C", "hba_file"]).args(&arguments))?;
-    add_access_rules(settings, Path::new(rules.lines().next().unwrap_or_default()))?;
+    let configured = |name: &str| -> Result<String> {
+        let value: String = output(programs.command("postgres").args(["-C", name]).args(&arguments))?;
+        Ok(value.lines().next().unwrap_or_default().to_owned())
+    };
+    write(&settings.runtime.join(RULES_PATH_FILE), &configured("hba_file")?)?;
+    add_access_rules(settings)?;
+
+    let control: String = output(programs.command("pg_controldata").arg(&settings.data))?;
+    let mut raised: Vec<String> = Vec::new();
+    for (name, label) in LIMITS {
+        let needed: Option<u32> =
+            data::control_field(&control, &format!("{label} setting")).and_then(|text| text.parse().ok());
+        if let Some(needed) = needed.filter(|needed| *needed > 0)
+            && configured(name)?.parse::<u32>()? < needed
+        {
+            eprintln!(
+                "ringbeat-postgres: {name} is raised to {needed}, because the database has run with that"
+            );
+            raised.push(format!("--{name}={needed}"));
+        }
+    }
+    arguments.extend(raised);
     Ok(arguments)
 }
 
 /// Returns whether they were missing.
-pub(super) fn add_access_rules(settings: &Settings, file: &Path) -> Result<bool> {
+pub(super) fn add_access_rules(settings: &Settings) -> Result<bool> {
+    let file: &Path = &PathBuf::from(fs::read_to_string(settings.runtime.join(RULES_PATH_FILE))?);
     let text: String = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     let rules: String = format!(
         "{RULES_HEADING}\nlocal postgres {user} peer\nhost postgres +{GROUP_ROLE} all scram-sha-256\n\

@@ -76,9 +76,13 @@ fn is_empty(data: &Path) -> std::io::Result<bool> {
         .all(|entry| entry.file_name() == "lost+found" || entry.file_name() == PARTIAL))
 }
 
+/// One line of what pg_controldata prints.
+pub(super) fn control_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
+}
+
 fn parse_control(text: &str) -> Option<CopyFacts> {
-    let field =
-        |name: &str| text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()));
+    let field = |name: &str| control_field(text, name);
     let state: &str = field("Database cluster state")?;
     let timelines = [field("Latest checkpoint's TimeLineID")?, field("Min recovery ending loc's timeline")?];
     let positions = [field("Latest checkpoint location")?, field("Minimum recovery ending location")?];

@@ -1,7 +1,6 @@
 //! Gathers the facts for a [`Run`], carries out its steps, and publishes the result.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +28,13 @@ const RECOVERY_PATIENCE: Duration = Duration::from_secs(3);
 const PEER_PATIENCE: Duration = Duration::from_millis(1500);
 /// The startup process ends the receiver of a former source at once, unless a query blocks the replay.
 const RECEIVER_PATIENCE: Duration = Duration::from_millis(200);
+
+/// A server ignores all its files while one of them has an error.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the server does not reload its configuration; correct the error that the view pg_file_settings shows"
+)]
+struct ReloadRefused;
 
 /// This node's instance during one action.
 pub(super) struct Instance<'a> {
@@ -84,18 +90,31 @@ impl<'a> Instance<'a> {
 
     /// A monitor or a start. Returns whether the server is a primary. Only a primary fails, because restarting a replica repairs
     /// nothing that its keeper does not.
-    pub(super) fn tend(&mut self) -> Result<bool> {
+    pub(super) fn tend(&mut self, action: Action) -> Result<bool> {
         let is_primary: bool = postmaster::is_primary(self.settings);
-        match self.introduce().and_then(|()| self.run(Action::Tend)) {
+        // The agent cannot log in without them.
+        if postmaster::pid(self.settings).is_some()
+            && configuration::add_access_rules(self.settings).unwrap_or(false)
+        {
+            postmaster::reload(self.settings);
+        }
+        match self.introduce().and_then(|()| self.run(action)) {
             Ok(state) => {
+                if state == ServerState::Busy {
+                    self.report_data()?;
+                }
                 if let Err(error) = self.keep_accounts_and_slots() {
-                    eprintln!("cannot update the roles, access rules or slots: {error:#}");
+                    eprintln!("cannot update the roles or slots: {error:#}");
                 }
                 Ok(matches!(state, ServerState::Primary(_)))
             }
             // A failover would only move the clients that have taken all connections.
             Err(error) if is_primary && sql_state(&error) == Some(&SqlState::TOO_MANY_CONNECTIONS) => {
                 Ok(true)
+            }
+            // A server with such a file would not start again.
+            Err(error) if is_primary && error.is::<ReloadRefused>() => {
+                self.cluster.publish(NodeAttribute::Status, Some(&error.to_string())).map(|()| true)
             }
             Err(error) if is_primary => {
                 self.withdraw()?;
@@ -127,8 +146,9 @@ impl<'a> Instance<'a> {
         if self.cluster.record()?.is_some() {
             return self.cluster.publish(NodeAttribute::Data, None);
         }
+        // No other node may choose by an outdated report.
         if keeper::state(self.settings).activity.is_some() {
-            return Ok(());
+            return self.cluster.publish(NodeAttribute::Data, None);
         }
         let report: String = data::report(self.data_facts());
         self.cluster.publish(NodeAttribute::Data, Some(&report))
@@ -140,9 +160,6 @@ impl<'a> Instance<'a> {
             return Ok(());
         }
         let (session, cluster) = self.connected()?;
-        if configuration::add_access_rules(settings, Path::new(&session.setting("hba_file")?))? {
-            postmaster::reload(settings);
-        }
         if is_primary && let ServerFacts::Primary(primary) = session.facts(settings, cluster)? {
             accounts::keep(session, cluster)?;
             return slots::keep(session, cluster, Some(&primary));
@@ -208,7 +225,10 @@ impl<'a> Instance<'a> {
                 Step::Wait => std::thread::sleep(
                     (began.elapsed() / 20).clamp(Duration::from_millis(1), Duration::from_millis(50)),
                 ),
-                Step::Ask(node) => run.take_answer(node, self.ask(node).ok().flatten()),
+                Step::Ask(node) => {
+                    let answer = self.ask(node).inspect_err(|error| self.error = Some(format!("{error:#}")));
+                    run.take_answer(node, answer.ok().flatten());
+                }
                 Step::Compare(primary) => {
                     let lineage =
                         self.compare(primary).inspect_err(|error| self.error = Some(format!("{error:#}")));
@@ -247,7 +267,7 @@ impl<'a> Instance<'a> {
             let settings: &Settings = self.settings;
             let error: anyhow::Error =
                 match self.connected().and_then(|(session, cluster)| session.facts(settings, cluster)) {
-                    Ok(facts) => return Ok(facts),
+                    Ok(facts) => return self.without_pending_list(facts),
                     Err(error) => error,
                 };
             self.session = None;
@@ -264,6 +284,20 @@ impl<'a> Instance<'a> {
             }
             std::thread::sleep(Duration::from_millis(2));
         }
+    }
+
+    /// A list that was written and has not taken effect could do so at any later reload, when its replicas are no holders any more.
+    fn without_pending_list(&mut self, mut facts: ServerFacts) -> Result<ServerFacts> {
+        if let ServerFacts::Primary(primary) = &mut facts
+            && !primary.synchronous.contains(&0)
+            && configuration::written_standby_names(self.settings)
+                != Some(configuration::standby_names(&self.cluster, &primary.synchronous))
+        {
+            configuration::write_primary(self.settings, &self.cluster, &primary.synchronous)?;
+            postmaster::reload(self.settings);
+            primary.is_applied = false;
+        }
+        Ok(facts)
     }
 
     fn login(&self, node: NodeId) -> Result<PeerLogin> {
@@ -323,7 +357,7 @@ impl<'a> Instance<'a> {
         let Some(session) = &mut self.session else { return Ok(()) };
         ensure!(
             within(RELOAD_PATIENCE, || session.setting(name).is_ok_and(|present| present == value)),
-            "the server does not reload its configuration; look for errors in the view pg_file_settings"
+            ReloadRefused
         );
         Ok(())
     }

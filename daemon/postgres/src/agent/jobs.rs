@@ -126,7 +126,7 @@ pub(super) fn copy(settings: &Settings, source: &PeerLogin, report: impl Fn(u8))
         "--no-password",
         "--no-manifest",
         "--dbname",
-        &source.conninfo(),
+        &source.tool_conninfo(),
         "--pgdata",
     ]);
     data::discard_partial(settings)?;
@@ -180,7 +180,7 @@ pub(super) fn rewind(settings: &Settings, source: &PeerLogin) -> Result<()> {
         command.args(options).args([
             "--no-ensure-shutdown",
             "--source-server",
-            &source.conninfo(),
+            &source.tool_conninfo(),
             "--target-pgdata",
         ]);
         output(command.arg(&settings.data))
@@ -196,30 +196,55 @@ pub(super) fn rewind(settings: &Settings, source: &PeerLogin) -> Result<()> {
             bail!("the data cannot be rewound: {error}");
         }
     };
-    let fork: Lsn = trial
-        .split_once("diverged at WAL location ")
-        .and_then(|(_, rest)| data::parse_lsn(rest.split(' ').next()?))
-        .context("pg_rewind has not said where the servers have diverged")?;
-    keep_wal(settings, fork)?;
-
-    // The rewind replaces this node's configuration files with the primary's.
-    let mut own_files: Vec<(PathBuf, Vec<u8>)> = Vec::new();
-    for entry in fs::read_dir(&settings.data)?
-        .flatten()
-        .filter(|entry| entry.path().extension().is_some_and(|it| it == "conf"))
-    {
-        own_files.push((entry.path(), fs::read(entry.path())?));
+    let position = |after: &str| {
+        let found: Option<Lsn> =
+            trial.split_once(after).and_then(|(_, rest)| data::parse_lsn(rest.split(' ').next()?));
+        found.with_context(|| format!("pg_rewind has not printed {after:?}"))
+    };
+    // The rewound server would wait for that WAL for ever.
+    if !session.has_wal_from(position("last common checkpoint at ")?)? {
+        data::mark_broken(settings, system_id)?;
+        bail!(
+            "the data cannot be rewound: the primary no longer has the WAL since their last common checkpoint"
+        );
     }
+    let place: PathBuf = keep_wal(settings, position("diverged at WAL location ")?)?;
+
+    // The rewind replaces this node's configuration, certificates and logs with the primary's.
+    let own_files: PathBuf = place.join("files");
+    fs::create_dir(&own_files)?;
+    let entries = fs::read_dir(&settings.data)?.flatten().filter(|entry| !is_of_database(entry));
+    copy_durably(entries.map(|entry| entry.path()).collect(), &own_files)?;
     data::mark_broken(settings, system_id)?;
     pg_rewind(&[]).context("pg_rewind has failed")?;
-    for (path, bytes) in own_files {
-        fs::write(&path, bytes).and_then(|()| File::open(&path)?.sync_all())?;
-    }
+    copy_durably(fs::read_dir(&own_files)?.flatten().map(|entry| entry.path()).collect(), &settings.data)?;
     data::mark_sound(settings)
 }
 
-/// Copies the segments that may have records from this position on. The later ones are only prepared for reuse.
-fn keep_wal(settings: &Settings, fork: Lsn) -> Result<()> {
+/// Whether PostgreSQL itself maintains this entry of the data directory.
+fn is_of_database(entry: &fs::DirEntry) -> bool {
+    let name: String = entry.file_name().to_string_lossy().into_owned();
+    let prefixes =
+        ["PG_VERSION", "backup_label", "tablespace_map", "postmaster.", "standby.signal", "lost+found"];
+    entry.path().is_dir() && (name.starts_with("pg_") || name == "base" || name == "global")
+        || prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn copy_durably(sources: Vec<PathBuf>, directory: &Path) -> Result<()> {
+    if !sources.is_empty() {
+        let mut copy = Command::new("cp");
+        let status = copy
+            .args(["--archive", "--remove-destination", "--target-directory"])
+            .arg(directory)
+            .args(sources)
+            .status()?;
+        ensure!(status.success(), "cannot copy files to {}; check its free space", directory.display());
+    }
+    Ok(nix::unistd::syncfs(File::open(directory)?)?)
+}
+
+/// Copies the segments that may have records from this position on. The later ones are only prepared for reuse. Returns their place.
+fn keep_wal(settings: &Settings, fork: Lsn) -> Result<PathBuf> {
     let mut segments: Vec<(PathBuf, u64)> = Vec::new();
     for entry in fs::read_dir(settings.data.join("pg_wal"))?.flatten() {
         let bytes: u64 = entry.metadata()?.len().max(1);
@@ -240,16 +265,12 @@ fn keep_wal(settings: &Settings, fork: Lsn) -> Result<()> {
     )?;
     let place: PathBuf = data::keeping_place(settings, "discarded-wal");
     fs::create_dir(&place)?;
-    for (segment, _) in segments {
-        let kept: PathBuf = place.join(segment.file_name().unwrap_or_default());
-        fs::copy(&segment, &kept).and_then(|_| File::open(&kept)?.sync_all())?;
-    }
-    File::open(&place)?.sync_all()?;
+    copy_durably(segments.into_iter().map(|(segment, _)| segment).collect(), &place)?;
     eprintln!(
         "ringbeat-postgres: rewinding to {:X}/{:X}; the later WAL is kept in {}",
         fork >> 32,
         fork as u32,
         place.display()
     );
-    Ok(())
+    Ok(place)
 }

@@ -90,7 +90,11 @@ pub(super) fn spawn(settings: &Settings) -> Result<()> {
 pub(super) fn end(settings: &Settings) -> Result<()> {
     let lock: PathBuf = settings.runtime.join(LOCK_FILE);
     // The tools outlive a keeper that was killed. Their process group keeps its id from being used again.
-    if let Some(pid) = fs::read_to_string(&lock).ok().and_then(|text| text.parse().ok()).map(Pid::from_raw)
+    if let Some(pid) = fs::read_to_string(&lock)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .filter(|id| *id > 1)
+        .map(Pid::from_raw)
         && (is_running(settings) || nix::unistd::getpgid(Some(pid)).is_err())
     {
         let _ = killpg(pid, Signal::SIGKILL);

@@ -19,8 +19,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use ringbeat_postgres::{Action, NodeSet, Score, ServerState};
+use ringbeat_postgres::{Action, DataFacts, NodeSet, Score, ServerState};
 
+use self::cluster::{Cluster, NodeAttribute};
 use self::instance::Instance;
 use self::programs::Programs;
 use self::settings::{Settings, meta};
@@ -65,8 +66,14 @@ fn act(action: &str, event: &str) -> OcfCode {
     };
     let settings: Settings = match Settings::read() {
         Ok(settings) => settings,
-        // Nothing can run on a node without PostgreSQL's user.
+        // Nothing can run with wrong parameters, and a node without PostgreSQL's user has no data either.
         Err(_) if action == "stop" => return OcfCode::Success,
+        Err(error) if error.is::<settings::NoUser>() && action == "monitor" && meta("interval") == "0" => {
+            if let Ok(mut cluster) = settings::resource_name().and_then(|name| Cluster::read(&name)) {
+                let _ = cluster.publish(NodeAttribute::Data, Some(&data::report(DataFacts::Empty)));
+            }
+            return OcfCode::NotRunning;
+        }
         Err(_) if action == "monitor" && meta("interval") == "0" => return OcfCode::NotRunning,
         Err(error) => return fail(OcfCode::NotInstalled, error),
     };
@@ -93,10 +100,10 @@ fn validate(settings: &Settings) -> Result<()> {
 }
 
 fn on_instance(settings: &Settings, action: &str, event: &str) -> Result<OcfCode> {
+    privileges::assume(&settings.user)?;
     if action == "start" {
         settings.make_directories()?;
     }
-    privileges::assume(&settings.user)?;
     let mut instance: Instance<'_> = Instance::new(settings)?;
     match action {
         "start" => start(&mut instance)?,
@@ -121,11 +128,11 @@ fn start(instance: &mut Instance<'_>) -> Result<()> {
     if instance.notified("promote").iter().any(|node| *node != instance.cluster.own) {
         return instance.report(&ServerState::Starting, Score::Never);
     }
-    instance.tend()?;
+    instance.tend(Action::Start)?;
     // Without a primary, clients wait for this server's score, and the first monitor would come too early to give it.
     if instance.cluster.facts()?.promoted.is_empty() && keeper::state(settings).server.is_some() {
         postmaster::within(LAUNCH_PATIENCE, || instance.session().is_ok());
-        instance.tend()?;
+        instance.tend(Action::Start)?;
     }
     Ok(())
 }
@@ -133,13 +140,14 @@ fn start(instance: &mut Instance<'_>) -> Result<()> {
 fn stop(instance: &mut Instance<'_>) -> Result<()> {
     postmaster::shut_down(instance.settings, settings::timeout() * 3 / 4)?;
     keeper::end(instance.settings)?;
+    instance.cluster.forget_if_removed()?;
     instance.withdraw()
 }
 
 fn monitor(instance: &mut Instance<'_>) -> Result<OcfCode> {
     let settings: &Settings = instance.settings;
     if keeper::is_running(settings) {
-        return Ok(if instance.tend()? { OcfCode::Promoted } else { OcfCode::Success });
+        return Ok(if instance.tend(Action::Tend)? { OcfCode::Promoted } else { OcfCode::Success });
     }
     // Without its score, a dead primary is replaced by a replica. Crash recovery would take longer.
     instance.withdraw()?;

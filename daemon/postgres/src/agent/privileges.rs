@@ -3,12 +3,14 @@
 use std::ffi::CString;
 
 use anyhow::{Context as _, Result};
-use nix::unistd::{Uid, User, geteuid, initgroups, seteuid, setgid, setuid};
+use nix::unistd::{Uid, User, geteuid, initgroups, setgid, setresuid, setuid};
 
-/// Until the process ends, but for [`as_root`].
+const ROOT: Uid = Uid::from_raw(0);
+
+/// Only the saved user id stays root's, for [`as_root`]. No program that this one runs inherits it.
 pub(super) fn assume(user: &User) -> Result<()> {
     join_groups(user)?;
-    Ok(seteuid(user.uid)?)
+    Ok(setresuid(user.uid, user.uid, ROOT)?)
 }
 
 /// For good.
@@ -24,8 +26,8 @@ fn join_groups(user: &User) -> Result<()> {
 
 pub(super) fn as_root<T>(work: impl FnOnce() -> std::io::Result<T>) -> Result<T> {
     let user: Uid = geteuid();
-    seteuid(Uid::from_raw(0))?;
+    setresuid(ROOT, ROOT, ROOT)?;
     let result = work();
-    seteuid(user)?;
+    setresuid(user, user, ROOT)?;
     Ok(result?)
 }

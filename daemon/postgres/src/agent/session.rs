@@ -24,7 +24,8 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// `pg_last_wal_receive_lsn` has a value only once the server has replayed all WAL on its disk, and has asked for more. Without a
 /// source it never asks, and the wait of its startup process shows the end instead. The receiver is read before the position.
 const REPLICA_QUERY: &str =
-    "SELECT pg_is_in_recovery(), current_setting('ringbeat.source', true), r.status, r.sender_host, r.pid,
+    "SELECT pg_is_in_recovery(), current_setting('ringbeat.source', true), r.status, r.sender_host,
+    (SELECT min(pid) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'walreceiver'),
     CASE WHEN pg_last_wal_receive_lsn() IS NOT NULL
         OR EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'RecoveryRetrieveRetryInterval')
     THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0' END,
@@ -35,7 +36,6 @@ const PRIMARY_QUERY: &str = "SELECT current_setting('synchronous_standby_names')
     clock_timestamp() - pg_conf_load_time() > '100 ms'
         AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')),
     pg_current_wal_flush_lsn() - '0/0'";
-/// The stream of `pg_basebackup` has the name of a node too, and replays nothing.
 const STREAMS_QUERY: &str = "SELECT a.application_name, w.state, w.flush_lsn - '0/0', w.replay_lsn - '0/0'
     FROM pg_stat_get_wal_senders() w JOIN pg_stat_get_activity(NULL) a USING (pid) WHERE w.replay_lsn IS NOT NULL";
 
@@ -100,7 +100,8 @@ impl Session {
             .keys()
             .find(|node| host.parse().is_ok_and(|host| cluster.host(**node) == Some(host)));
         let receiver: Receiver = match (status.as_str(), sender) {
-            ("", _) => Receiver::Absent,
+            // It has no status until it has connected.
+            ("", _) if pid.is_empty() => Receiver::Absent,
             ("streaming", Some(node)) => Receiver::Streaming(*node),
             (_, Some(node)) => Receiver::Paused(*node),
             _ => Receiver::Connecting,
@@ -151,12 +152,17 @@ impl Session {
         Ok((timeline.parse()?, position.parse()?))
     }
 
+    /// Of a primary: whether it still has the WAL from this position on.
+    pub(super) fn has_wal_from(&mut self, position: Lsn) -> Result<bool> {
+        let [oldest, segment_bytes] =
+            self.row("SELECT '00000000' || min(substr(name, 9)), max(size) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")?;
+        let segment_bytes: u64 = segment_bytes.parse()?;
+        Ok(segment_number(&oldest, segment_bytes) <= Some(position / segment_bytes))
+    }
+
     /// Of a primary: how a replica that has replayed so much relates to it. `pg_rewind` has the last word on a divergence.
     pub(super) fn lineage(&mut self, (timeline, position): (u32, Lsn)) -> Result<Lineage> {
-        let [file, oldest, segment_bytes] = self.row(
-            "SELECT pg_walfile_name(pg_current_wal_lsn() + 1), '00000000' || min(substr(name, 9)), max(size)
-             FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'",
-        )?;
+        let [file] = self.row("SELECT pg_walfile_name(pg_current_wal_lsn() + 1)")?;
         if u32::from_str_radix(&file[..8], 16)? != timeline {
             let [history] = self.row(&format!(
                 "SELECT encode(pg_read_binary_file('pg_wal/{}.history'), 'escape')",
@@ -166,8 +172,6 @@ impl Session {
                 return Ok(Lineage::Diverged);
             }
         }
-        let segment_bytes: u64 = segment_bytes.parse()?;
-        let is_outrun: bool = segment_number(&oldest, segment_bytes) > Some(position / segment_bytes);
-        Ok(if is_outrun { Lineage::Outrun } else { Lineage::Compatible })
+        Ok(if self.has_wal_from(position)? { Lineage::Compatible } else { Lineage::Outrun })
     }
 }

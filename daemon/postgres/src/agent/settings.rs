@@ -3,7 +3,7 @@
 use std::env;
 use std::fs::DirBuilder;
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -12,6 +12,8 @@ use anyhow::{Context as _, Result, ensure};
 use ipnet::IpNet;
 use nix::unistd::User;
 use ringbeat_postgres::Durability;
+
+use super::privileges::as_root;
 
 const RUNTIME_ROOT: &str = "/run/ringbeat-postgres";
 /// Debian rotates the files there.
@@ -40,6 +42,15 @@ pub(super) fn meta(name: &str) -> String {
     env::var(format!("OCF_RESKEY_CRM_meta_{name}")).unwrap_or_default()
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("there is no user {0}; install PostgreSQL's server")]
+pub(super) struct NoUser(String);
+
+pub(super) fn resource_name() -> Result<String> {
+    let instance: String = env::var("OCF_RESOURCE_INSTANCE").context("only ringbeatd can run this action")?;
+    Ok(instance.split(':').next().unwrap_or_default().to_owned())
+}
+
 /// Of this action.
 pub(super) fn timeout() -> Duration {
     Duration::from_millis(meta("timeout").parse().unwrap_or(20_000))
@@ -64,12 +75,9 @@ fn path_parameter(name: &str) -> Result<Option<PathBuf>> {
 
 impl Settings {
     pub(super) fn read() -> Result<Self> {
-        let instance: String =
-            env::var("OCF_RESOURCE_INSTANCE").context("only ringbeatd can run this action")?;
-        let name: String = instance.split(':').next().unwrap_or_default().to_owned();
+        let name: String = resource_name()?;
         let user: String = parameter("user", "a name")?.unwrap_or_else(|| "postgres".to_owned());
-        let user: User = User::from_name(&user)?
-            .with_context(|| format!("there is no user {user}; install PostgreSQL's server"))?;
+        let user: User = User::from_name(&user)?.ok_or(NoUser(user))?;
         let data: PathBuf = path_parameter("data")?.unwrap_or_else(|| user.dir.join(&name).join("data"));
         let max_lag: Option<u64> = parameter("max_lag_bytes", "a number of bytes")?;
         Ok(Self {
@@ -89,17 +97,27 @@ impl Settings {
         })
     }
 
-    /// Makes the directories that are missing, for the user. This needs root.
+    /// Makes the directories that are missing, for the user.
     pub(super) fn make_directories(&self) -> Result<()> {
-        std::fs::create_dir_all(RUNTIME_ROOT)?;
+        as_root(|| DirBuilder::new().recursive(true).mode(0o755).create(RUNTIME_ROOT))?;
         for directory in [&self.runtime, &self.state, &self.data] {
             let missing: Vec<&Path> = directory.ancestors().take_while(|path| !path.exists()).collect();
             for path in missing.into_iter().rev() {
-                DirBuilder::new()
-                    .mode(0o700)
-                    .create(path)
-                    .with_context(|| format!("cannot create {}", path.display()))?;
-                std::os::unix::fs::lchown(path, Some(self.user.uid.as_raw()), Some(self.user.gid.as_raw()))?;
+                let make = || DirBuilder::new().mode(0o700).create(path);
+                // Root must not follow a path that the user can redirect.
+                let is_roots = |path: &Path| path.symlink_metadata().is_ok_and(|entry| entry.uid() == 0);
+                let made: Result<()> = if path.ancestors().skip(1).all(is_roots) {
+                    as_root(|| {
+                        make().and_then(|()| {
+                            lchown(path, Some(self.user.uid.as_raw()), Some(self.user.gid.as_raw()))
+                        })
+                    })
+                } else {
+                    make().map_err(Into::into)
+                };
+                made.with_context(|| {
+                    format!("cannot create {}; create it for the user {}", path.display(), self.user.name)
+                })?;
             }
         }
         Ok(())

@@ -6,7 +6,7 @@
 use anyhow::Result;
 use ringbeat_postgres::{NodeId, PrimaryFacts};
 
-use super::cluster::{Cluster, NodeAttribute};
+use super::cluster::Cluster;
 use super::session::Session;
 
 const PREFIX: &str = "ringbeat_node_";
@@ -21,7 +21,11 @@ pub(super) fn keep(session: &mut Session, cluster: &Cluster, primary: Option<&Pr
     let mut calls: Vec<String> = Vec::new();
     for [name, kept_from] in session.query(&query)? {
         let Ok(node) = name[PREFIX.len()..].parse::<NodeId>() else { continue };
-        // A slot that has passed `max_slot_wal_keep_size` has no position.
+        // A slot that has passed `max_slot_wal_keep_size` has no position. It stays so until its node is back.
+        if primary.is_some() && kept_from.is_empty() && lacking.contains(&node) && !cluster.runs_on(node) {
+            lacking.retain(|other| *other != node);
+            continue;
+        }
         match primary.filter(|_| lacking.contains(&node)).zip(kept_from.parse::<u64>().ok()) {
             None => calls.push(format!("pg_drop_replication_slot('{name}')")),
             Some((primary, kept_from)) => {
@@ -33,11 +37,7 @@ pub(super) fn keep(session: &mut Session, cluster: &Cluster, primary: Option<&Pr
             }
         }
     }
-    // A node that has never run an instance needs no WAL.
-    for node in lacking
-        .into_iter()
-        .filter(|node| primary.is_some() && cluster.get(*node, NodeAttribute::Host).is_some())
-    {
+    for node in lacking.into_iter().filter(|_| primary.is_some()) {
         calls.push(format!("pg_create_physical_replication_slot('{PREFIX}{node}', true)"));
     }
     if calls.is_empty() { Ok(()) } else { session.execute(&format!("SELECT {}", calls.join("; SELECT "))) }

@@ -47,8 +47,9 @@ pub(super) fn text(
             format!("cannot be promoted: it may lack writes that {} has acknowledged", name(primary))
         }
         ServerState::AwaitsWrites { primary, missing } => {
+            let why: String = error.map(|error| format!(" ({error})")).unwrap_or_default();
             format!(
-                "cannot be promoted until the server on {} or on {} is back",
+                "cannot be promoted until the server on {} or on {} is back{why}",
                 name(primary),
                 names(missing, " and ")
             )
@@ -64,6 +65,9 @@ pub(super) fn text(
         }
         ServerState::ForeignData => {
             or_error(format!("{data} has another database than the cluster; move that directory away"))
+        }
+        ServerState::DifferentData(nodes) if nodes.len() == 1 => {
+            or_error(format!("waits, because {} cannot use its data", names(nodes, "")))
         }
         ServerState::DifferentData(nodes) => or_error(format!(
             "{} have different data in {data}; keep it on one node, and move the others away",

@@ -76,5 +76,4 @@ loses_a_write! {
     no_catch_up: NoCatchUp;
     list_before_store: ListBeforeStore;
     dropped_early: DroppedEarly;
-    new_primary_no_holder: NewPrimaryNoHolder;
 }

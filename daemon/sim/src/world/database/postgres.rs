@@ -172,7 +172,10 @@ impl World {
     pub(super) fn postgres_action(&mut self, slot: u8, act: &Act, mutation: Mutation) -> Vec<Step> {
         let has_instance: bool = self.upper.machines[usize::from(slot)].agents.running.contains_key(&act.key);
         let has_data: bool = self.postgres(slot).postgres.has_data;
-        let mut steps: Vec<Step> = self.publish(slot, DATA, if has_data { "copy" } else { "none" });
+        let mut steps: Vec<Step> = match self.postgres(slot).postgres.job {
+            Some((Job::Create, _)) => Vec::new(),
+            _ => self.publish(slot, DATA, if has_data { "copy" } else { "none" }),
+        };
         let candidate: Option<u8> = notified_nodes(act, "promote").first().copied();
         let action: Action = match act.task {
             Task::Demote | Task::Stop => return vec![Step::StopServer],
@@ -181,7 +184,7 @@ impl World {
                 steps.extend(self.publish(slot, SCORE, Score::Never.text()));
                 return steps;
             }
-            Task::Start => Action::Tend,
+            Task::Start => Action::Start,
             Task::Monitor(_) if !has_instance => return self.publish(slot, SCORE, Score::Never.text()),
             _ if !has_instance => return steps,
             Task::Probe | Task::Monitor(_) => Action::Tend,
@@ -229,7 +232,10 @@ impl World {
                 self.server(slot).postgres.source = source;
                 self.begin_server_job(slot, Job::Launch);
             }
-            machine::Step::Create => self.begin_server_job(slot, Job::Create),
+            machine::Step::Create => {
+                self.begin_server_job(slot, Job::Create);
+                steps.push(Step::transient(slot, DATA, None));
+            }
             machine::Step::Copy(source) | machine::Step::Rewind(source) => {
                 self.server(slot).stop();
                 self.server(slot).postgres.source = Some(source);

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod client;
+mod mistakes;
 mod outages;
 
 use std::time::{Duration, Instant};
@@ -30,6 +31,7 @@ pub(crate) const TESTS: &[Test] = &[
     Test { name: "postgres/pair", needs: PACKAGES, timeout: LONG, run: pair_with_witness },
     Test { name: "postgres/adoption", needs: PACKAGES, timeout: LONG, run: adoption::of_debian_cluster },
     Test { name: "postgres/stale_copies", needs: PACKAGES, timeout: LONG, run: stale_copies },
+    Test { name: "postgres/mistakes", needs: PACKAGES, timeout: LONG, run: mistakes::are_survived },
     Test { name: "postgres/asynchronous", needs: SERIES, timeout: LONG, run: asynchronous },
     Test { name: "postgres/drill", needs: SERIES, timeout: LONG, run: drill },
     Test { name: "postgres/from_paf", needs: SERIES, timeout: LONG, run: adoption::of_paf },
