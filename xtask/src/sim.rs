@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn so_many_nodes_are_no_matter_of_the_state() {
-        assert_eq!(args("").simulators().unwrap().len(), 10);
+        assert_eq!(args("").simulators().unwrap().len(), 11);
         assert_eq!(args("--nodes 16").simulators().unwrap(), [Simulator::Cluster, Simulator::Ring]);
         assert_eq!(args("--only state").simulators().unwrap(), [Simulator::State]);
         assert!(args("--only state --nodes 16").simulators().is_err());

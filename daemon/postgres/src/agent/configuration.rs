@@ -151,7 +151,7 @@ pub(super) fn prepare_start(settings: &Settings, programs: &Programs) -> Result<
     let include = |path: &Path| line("include", &path.to_string_lossy());
     // A replica that stays away must not fill the primary's disk.
     let disk = nix::sys::statvfs::statvfs(&settings.data)?;
-    let slot_limit_mb: u64 = (disk.blocks() * disk.fragment_size() / 10 >> 20).min(64 << 10);
+    let slot_limit_mb: u64 = ((disk.blocks() * disk.fragment_size() / 10) >> 20).min(64 << 10);
     let mut text: String =
         format!("{DEFAULTS}max_slot_wal_keep_size = {slot_limit_mb}MB\n{}", include(&user_file));
     text += &line("data_directory", &settings.data.to_string_lossy());

@@ -323,32 +323,33 @@ impl<'a> Instance<'a> {
     /// Carries out a step that changes something.
     fn change(&mut self, step: Step) -> Result<()> {
         let settings: &Settings = self.settings;
-        let (source, job): (Option<NodeId>, fn(Option<PeerLogin>) -> Option<Job>) = match step {
+        match step {
             Step::Store(record) => {
                 self.cluster.store(&record)?;
-                return self.cluster.publish(NodeAttribute::Force, None);
+                self.cluster.publish(NodeAttribute::Force, None)
             }
             Step::SetSynchronous(list) => {
                 configuration::write_primary(settings, &self.cluster, &list)?;
-                return self.reload(
-                    "synchronous_standby_names",
-                    &configuration::standby_names(&self.cluster, &list),
-                );
+                self.reload("synchronous_standby_names", &configuration::standby_names(&self.cluster, &list))
             }
-            Step::Follow(source) => return self.follow(source),
-            Step::Promote => return self.session()?.execute("SELECT pg_promote(false)"),
-            Step::Create => (None, |_| Some(Job::Create)),
-            Step::Launch(source) => (source, |_| Some(Job::Launch)),
-            Step::Copy(source) => (Some(source), |login| login.map(Job::Copy)),
-            Step::Rewind(source) => (Some(source), |login| login.map(Job::Rewind)),
+            Step::Follow(source) => self.follow(source),
+            Step::Promote => self.session()?.execute("SELECT pg_promote(false)"),
+            Step::Create => self.begin(&Job::Create, None),
+            Step::Launch(source) => self.begin(&Job::Launch, source),
+            Step::Copy(source) => self.begin(&Job::Copy(self.login(source)?), Some(source)),
+            Step::Rewind(source) => self.begin(&Job::Rewind(self.login(source)?), Some(source)),
             Step::Ask(_) | Step::Compare(_) | Step::Wait | Step::Done(_) | Step::Fail(_) => {
                 unreachable!("the run takes it")
             }
-        };
+        }
+    }
+
+    /// The server that the job launches follows `source`.
+    fn begin(&mut self, job: &Job, source: Option<NodeId>) -> Result<()> {
         let login: Option<PeerLogin> = source.map(|node| self.login(node)).transpose()?;
-        configuration::write_replica(settings, login.as_ref())?;
+        configuration::write_replica(self.settings, login.as_ref())?;
         self.session = None;
-        job(login).map_or(Ok(()), |job| keeper::ask(settings, &job))
+        keeper::ask(self.settings, job)
     }
 
     /// Returns once the server has this value.

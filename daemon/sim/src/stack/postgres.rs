@@ -10,6 +10,7 @@ use super::{Seed, Tally, databases, history};
 use crate::runner::assert_caught;
 use crate::world::database::DatabaseAgent;
 use crate::world::plan::{Fault, MS};
+use crate::world::story::Deed;
 
 const HISTORIES: u64 = 1000;
 /// Only the timeouts of actions are set, so that an agent which hangs does not make a history long.
@@ -32,6 +33,26 @@ fn mutated(number: u64, mutation: Mutation) -> Seed {
 
 fn seed(number: u64) -> Seed {
     mutated(number, Mutation::None)
+}
+
+/// The primary crashes while its successor lags, and perhaps while the other replica is unreachable or dead.
+fn lagging_successor(number: u64, mutation: Mutation) -> Seed {
+    let mut seed: Seed = mutated(number, mutation);
+    let at_ms: u64 = seed.dice.within(4500, 5000);
+    (seed.plan.nodes, seed.plan.votes, seed.story.witness) = (3, vec![1; 3], None);
+    (seed.plan.faults, seed.story.agents.hangs, seed.story.agents_ms) = (Vec::new(), 0, 5);
+    seed.story.deeds = vec![(at_ms * MS, Deed::IsolateServer(1, 390))];
+    let second: Option<Deed> =
+        [None, Some(Deed::IsolateServer(2, 8000)), Some(Deed::Die(2, 0))][seed.dice.index(3)];
+    seed.story.deeds.extend(second.map(|deed| ((at_ms + seed.dice.within(10, 200)) * MS, deed)));
+    seed.plan.trouble_ns = (at_ms + 9000) * MS;
+    let crash_ms: u64 = at_ms + seed.dice.within(300, 390);
+    seed.with([(crash_ms, 8000, Fault::Crash(0))])
+}
+
+#[test]
+fn a_successor_that_lags_loses_no_write() {
+    holds(100, |number| lagging_successor(number, Mutation::None));
 }
 
 #[test]
@@ -58,12 +79,12 @@ fn postgres_creates_a_database_and_fails_over() {
 }
 
 macro_rules! loses_a_write {
-    ($($test:ident: $mutation:ident;)*) => {
+    ($($test:ident: $mutation:ident in $seed:ident;)*) => {
         $(
             #[test]
             fn $test() {
-                assert_caught("acknowledged", 20_000, |number| {
-                    let seed = mutated(number, Mutation::$mutation);
+                assert_caught("acknowledged", 2000, |number| {
+                    let seed = $seed(number, Mutation::$mutation);
                     history(&seed, ringbeat_core::mutation::Mutation::None, &mut Tally::default()).0
                 });
             }
@@ -72,8 +93,8 @@ macro_rules! loses_a_write {
 }
 
 loses_a_write! {
-    absent_holder_ignored: AbsentHolderIgnored;
-    no_catch_up: NoCatchUp;
-    list_before_store: ListBeforeStore;
-    dropped_early: DroppedEarly;
+    absent_holder_ignored: AbsentHolderIgnored in lagging_successor;
+    no_catch_up: NoCatchUp in lagging_successor;
+    list_before_store: ListBeforeStore in mutated;
+    dropped_early: DroppedEarly in lagging_successor;
 }
