@@ -88,6 +88,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "releases/database", needs: crate::releases::NEEDS, timeout: LONG, run: upgrade::of_paf },
     Test { name: "comparison/killed_nginx", needs: SERIES, timeout: HOURS, run: comparison::killed_nginx },
     Test { name: "comparison/killed_pgsql", needs: SERIES, timeout: HOURS, run: comparison::killed_pgsql },
+    Test { name: "comparison/tuned_peers", needs: SERIES, timeout: HOURS, run: comparison::tuned_peers },
     Test {
         name: "comparison/crashed_primary",
         needs: SERIES,

@@ -3,7 +3,7 @@
 
 mod cib;
 mod engine;
-mod patroni;
+pub(super) mod patroni;
 
 use std::{
     env, fs,
@@ -141,29 +141,36 @@ fn kill_repeatedly(ctx: &Ctx, victim: &Victim, engine: Engine, monitor_ms: u32) 
     Ok(outages)
 }
 
-/// Each crash has a new cluster, because a former primary would have to be rebuilt.
+/// The pgsql agent and Patroni, with each engine's default timings.
 pub(super) fn crashed_primary(ctx: &mut Ctx) -> Result<()> {
-    let (default, tuned) = (Engine::Pacemaker { token_ms: None }, Engine::Pacemaker { token_ms: Some(100) });
-    // Without a section of the page, the primary needs fencing.
-    let contenders: [(Engine, Option<&str>); 4] = [
-        (Engine::Ringbeat, Some("With the lease")),
-        (Engine::Ringbeat, None),
-        (default, None),
-        (tuned, None),
-    ];
-    for (engine, section) in contenders {
-        let desired: String = pgsql_configuration(section)?;
-        let outages = (0..runs()).map(|_| crash_primary(ctx, engine, &desired));
-        let label: String = format!("{engine}, {}", section.unwrap_or("with fencing").to_lowercase());
-        print_result(&label, outages.collect::<Result<_>>()?);
-    }
-    if !patroni::is_installed() {
-        println!("- Patroni: install patroni and etcd-server to compare with it");
-        return Ok(());
-    }
-    for (label, timing) in [("Patroni", patroni::DEFAULT), ("Patroni, ttl 7 s", patroni::TUNED)] {
+    compare_pgsql(ctx, Engine::Ringbeat, Some("With the lease"))?;
+    compare_pgsql(ctx, Engine::Ringbeat, None)?;
+    compare_pgsql(ctx, Engine::Pacemaker { token_ms: None }, None)?;
+    compare_patroni(ctx, "Patroni", patroni::DEFAULT)
+}
+
+/// The same crash, with the shortest timings that the other engines accept.
+pub(super) fn tuned_peers(ctx: &mut Ctx) -> Result<()> {
+    compare_pgsql(ctx, Engine::Pacemaker { token_ms: Some(100) }, None)?;
+    compare_patroni(ctx, "Patroni, ttl 7 s", patroni::TUNED)
+}
+
+/// Without a section of the page, the primary needs fencing. Each crash has a new cluster, because a former primary would have to be
+/// rebuilt.
+fn compare_pgsql(ctx: &Ctx, engine: Engine, section: Option<&str>) -> Result<()> {
+    let desired: String = pgsql_configuration(section)?;
+    let outages = (0..runs()).map(|_| crash_primary(ctx, engine, &desired));
+    let label: String = format!("{engine}, {}", section.unwrap_or("with fencing").to_lowercase());
+    print_result(&label, outages.collect::<Result<_>>()?);
+    Ok(())
+}
+
+fn compare_patroni(ctx: &Ctx, label: &str, timing: &str) -> Result<()> {
+    if patroni::is_installed() {
         let outages = (0..runs()).map(|_| patroni::crash_primary(ctx, timing));
         print_result(label, outages.collect::<Result<_>>()?);
+    } else {
+        println!("- Patroni: install patroni and etcd-server to compare with it");
     }
     Ok(())
 }
@@ -181,7 +188,7 @@ fn crash_primary(ctx: &Ctx, engine: Engine, desired: &str) -> Result<Duration> {
 }
 
 /// Returns the primary.
-fn await_synchronous_standby(cluster: &Cluster) -> Result<&'static str> {
+pub(super) fn await_synchronous_standby(cluster: &Cluster) -> Result<&'static str> {
     let query: &str =
         "psql -Atc \"SELECT sync_state FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1\"";
     let find = || {

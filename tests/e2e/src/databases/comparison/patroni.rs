@@ -16,11 +16,11 @@ use crate::{
 
 pub(super) const DEFAULT: &str = "ttl: 30, loop_wait: 10, retry_timeout: 10";
 /// Patroni asks for `ttl` ≥ `loop_wait` + 2 × `retry_timeout`, in whole seconds. With a `retry_timeout` of 1 s, no standby took over in the lab.
-pub(super) const TUNED: &str = "ttl: 7, loop_wait: 1, retry_timeout: 3";
+pub(crate) const TUNED: &str = "ttl: 7, loop_wait: 1, retry_timeout: 3";
 
 const HOME: &str = "/var/lib/postgresql";
 
-pub(super) fn is_installed() -> bool {
+pub(crate) fn is_installed() -> bool {
     ["/usr/bin/patroni", "/usr/bin/etcd"].iter().all(|path| Path::new(path).exists())
 }
 
@@ -41,7 +41,7 @@ pub(super) fn crash_primary(ctx: &Ctx, timing: &str) -> Result<Duration> {
     Ok(outage)
 }
 
-fn start(cluster: &Cluster, name: &str, timing: &str) -> Result<()> {
+pub(crate) fn start(cluster: &Cluster, name: &str, timing: &str) -> Result<()> {
     let node = cluster.lab.node(name)?;
     let address: String = node.service_address()?;
     let settings: String = format!(

@@ -2,12 +2,18 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{ADD, Database, INSTALLATION, healed, page, state};
+use super::{ADD, Database, INSTALLATION, KILL_PRIMARY, healed, page, state};
 use crate::{
-    Ctx,
-    databases::{Cluster, NODES, postgres},
+    Ctx, Skip,
+    databases::{
+        Cluster, NODES,
+        comparison::{await_synchronous_standby, patroni},
+        first, postgres,
+    },
     support::{expect::wait_for, resources::SERVER},
 };
+
+const CREATE_OLD_TABLE: &str = "psql -c \"CREATE TABLE old AS SELECT 'kept'\"";
 
 /// Debian's package has made a database on each node. Only n2's is in use.
 pub(super) fn of_debian_cluster(ctx: &mut Ctx) -> Result<()> {
@@ -23,11 +29,7 @@ pub(super) fn of_debian_cluster(ctx: &mut Ctx) -> Result<()> {
         cluster.shell(node, true, &create)?;
     }
     let control = format!("pg_ctlcluster {version} main --skip-systemctl-redirect");
-    cluster.shell(
-        "n2",
-        false,
-        &format!("{control} start; psql -c \"CREATE TABLE old AS SELECT 'kept'\"; {control} stop"),
-    )?;
+    cluster.shell("n2", false, &format!("{control} start; {CREATE_OLD_TABLE}; {control} stop"))?;
 
     let digests = || {
         NODES.map(|node| {
@@ -66,10 +68,65 @@ pub(super) fn of_paf(ctx: &mut Ctx) -> Result<()> {
     cluster.follow("With PAF", NODES)?;
     cluster.configure(&["Configure the cluster", "With PAF"])?;
     let [primary, ..] = cluster.roles(3)?;
-    cluster.shell(primary, false, "psql -c \"CREATE TABLE old AS SELECT 'kept'\"")?;
+    cluster.shell(primary, false, CREATE_OLD_TABLE)?;
     cluster.page = page()?;
     cluster.follow("From pgsql or PAF", NODES)?;
+    check_adopted(cluster)
+}
+
+/// The way over from Patroni, whose settings stay in the data directories.
+pub(super) fn of_patroni(ctx: &mut Ctx) -> Result<()> {
+    if !patroni::is_installed() {
+        return Err(Skip("patroni or etcd is missing".to_owned()).into());
+    }
+    let cluster: Cluster =
+        Cluster::new(ctx, &INSTALLATION, page()?.replace("/var/lib/patroni", "/var/lib/postgresql"))?;
+    for node in NODES {
+        patroni::start(&cluster, node, patroni::TUNED)?;
+    }
+    let nodes: [&str; 3] = first(await_synchronous_standby(&cluster)?);
+    cluster.shell(nodes[0], false, CREATE_OLD_TABLE)?;
+    for node in nodes.into_iter().rev() {
+        cluster.shell(
+            node,
+            true,
+            "pkill -x patroni; while pgrep -x 'patroni|postgres'; do sleep 0.1; done",
+        )?;
+    }
+    cluster.follow("From Patroni", nodes)?;
+    healed(&cluster, 3)?;
+    for node in NODES {
+        let query: &str =
+            "psql -Atc \"SELECT slot_name FROM pg_replication_slots WHERE slot_name !~ '^ringbeat_'\"";
+        ensure!(cluster.shell(node, false, query)?.is_empty(), "{node} keeps WAL for Patroni");
+    }
+    check_adopted(cluster)
+}
+
+/// As Red Hat's `postgresql-setup` leaves it: the settings and the logs are in the data directory, and /var/log/postgresql is of no use.
+pub(super) fn of_red_hat_layout(ctx: &mut Ctx) -> Result<()> {
+    let cluster: Cluster = Cluster::new(ctx, &INSTALLATION, page()?)?;
+    for node in NODES {
+        cluster.shell(node, true, "chown root /var/log/postgresql; chmod 755 /var/log/postgresql")?;
+        cluster.shell(node, false, "mkdir -m 700 data")?;
+    }
+    let create: String = format!(
+        "PATH={}/bin:$PATH; set -e; initdb --no-sync --auth=ident data; mkdir data/log
+         echo 'logging_collector = on' >> data/postgresql.conf
+         echo 'host all all 10.78.0.0/24 scram-sha-256' >> data/pg_hba.conf
+         pg_ctl -D data -l start.log start; {CREATE_OLD_TABLE}; pg_ctl -D data stop",
+        postgres::programs()?.display()
+    );
+    cluster.shell("n3", false, &create)?;
+    cluster.shell("n1", true, &format!("{ADD} data=/var/lib/postgresql/data"))?;
+    check_adopted(cluster)
+}
+
+/// Every server has the table from before the adoption, also after a failover and a rewind.
+fn check_adopted(cluster: Cluster) -> Result<()> {
     let database: Database = Database::of(cluster, 3)?;
+    let [primary, ..] = healed(&database.cluster, 3)?;
+    database.after("a killed primary", 3, || database.command(primary, KILL_PRIMARY))?;
     for node in NODES {
         ensure!(
             database.cluster.shell(node, false, "psql -Atc 'TABLE old'")? == "kept\n",

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod client;
+mod costs;
 mod mistakes;
 mod outages;
 
@@ -35,7 +36,10 @@ pub(crate) const TESTS: &[Test] = &[
     Test { name: "postgres/asynchronous", needs: SERIES, timeout: LONG, run: asynchronous },
     Test { name: "postgres/drill", needs: SERIES, timeout: LONG, run: drill },
     Test { name: "postgres/from_paf", needs: SERIES, timeout: LONG, run: adoption::of_paf },
+    Test { name: "postgres/from_patroni", needs: SERIES, timeout: LONG, run: adoption::of_patroni },
+    Test { name: "postgres/red_hat_layout", needs: SERIES, timeout: LONG, run: adoption::of_red_hat_layout },
     Test { name: "comparison/postgres", needs: SERIES, timeout: HOURS, run: outages::measure },
+    Test { name: "comparison/costs_of_postgres", needs: SERIES, timeout: LONG, run: costs::measure },
 ];
 
 pub(super) const INSTALLATION: Installation = Installation {
