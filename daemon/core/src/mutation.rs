@@ -278,6 +278,8 @@ pub enum Mutation {
     EscapeIgnored,
     /// An agent's attributes take effect when its action ends.
     AttributesLate,
+    /// An attribute that was withdrawn counts as never sent.
+    WithdrawalTrusted,
     /// The agent of an instance that may have been replaced changes attributes.
     DoubtedAgentHeard,
     /// So does that of a node that is cut off.

@@ -61,6 +61,7 @@ const KNOWN_SEEDS: &[(&str, u64)] = &[
     ("stack::outages::full_disk_fences", 8),
     ("stack::outages::new_daemon_ignores_its_disk", 55),
     ("stack::pauses::pause_unnoticed", 9),
+    ("stack::postgres::withdrawal_trusted", 63),
     ("stack::restarts::restarted_mid_view", 246),
     ("stack::restarts::restarting_excluded", 61),
     ("stack::scripts::master_is_repeated_after_a_late_script", 33),

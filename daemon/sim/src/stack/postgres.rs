@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringbeat_policy::desired::Desired;
 use ringbeat_postgres::Mutation;
 
-use super::scenes::holds;
+use super::scenes::{caught, holds};
 use super::{Seed, Tally, databases, history};
 use crate::runner::assert_caught;
 use crate::world::database::DatabaseAgent;
@@ -53,6 +53,26 @@ fn lagging_successor(number: u64, mutation: Mutation) -> Seed {
 #[test]
 fn a_successor_that_lags_loses_no_write() {
     holds(100, |number| lagging_successor(number, Mutation::None));
+}
+
+/// A new primary is cut off, perhaps while it stores that its replica has all writes. The former primary returns first, and gives
+/// that replica a majority.
+fn interrupted_handover(number: u64) -> Seed {
+    let mut seed: Seed = seed(number);
+    (seed.plan.nodes, seed.plan.votes, seed.story.witness) = (3, vec![1; 3], None);
+    (seed.plan.faults, seed.story.agents.hangs, seed.story.agents_ms) = (Vec::new(), 0, 5);
+    (seed.story.deeds, seed.plan.trouble_ns) = (Vec::new(), 10_000 * MS);
+    let cut_ms: u64 = seed.dice.within(4900, 5200);
+    seed.with([(4500, 2500, Fault::Parted(1)), (cut_ms, 4500, Fault::Parted(2))])
+}
+
+#[test]
+fn an_interrupted_handover_loses_no_write() {
+    holds(100, interrupted_handover);
+}
+
+caught! {
+    withdrawal_trusted: acknowledged by WithdrawalTrusted in interrupted_handover;
 }
 
 #[test]

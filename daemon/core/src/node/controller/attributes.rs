@@ -12,6 +12,7 @@ use super::checks::{CheckResult, CheckStep};
 use super::ledger::Ledger;
 use super::{Controller, Output};
 use crate::failover::Input;
+use crate::mutation::Mutation;
 
 /// Routing errors leave room for other signals.
 const ROUTING_ERRORS_MAX: usize = 64;
@@ -104,6 +105,9 @@ impl Controller {
         if self.ledger.forget(node, change.name.clone()) {
             self.ledger.withdraw();
             self.outputs.push_back(Output::WithdrawProposal);
+        }
+        if self.mutation == Mutation::WithdrawalTrusted {
+            self.ledger.forget_proposed();
         }
     }
 

@@ -4,7 +4,7 @@
 //! waits until its attributes are committed, so that the next action finds them on any node. Without a majority no result waits;
 //! `attribute_requests` decides whether the agent gets that far.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringbeat_cluster::limits::STATE_TEXT_MAX;
@@ -84,6 +84,9 @@ enum Stage {
 pub struct Ledger {
     /// By node (none: the whole cluster) and name.
     attributes: BTreeMap<(Option<String>, String), Option<String>>,
+    /// The attributes in the proposals that were made from the committed version. Even a withdrawn proposal may be on other nodes'
+    /// disks, so only the next version shows their values.
+    proposed: BTreeSet<(Option<String>, String)>,
     memory: Option<Box<Memory>>,
     operations: Option<(Vec<StoredOperation>, Option<Requester>)>,
     committed: Option<(Version, Arc<Desired>)>,
@@ -95,9 +98,9 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Whether nothing is left that could be committed now.
+    /// Whether nothing is left that could be committed now, and no committed attribute may be outdated.
     pub fn is_idle(&self) -> bool {
-        self.is_empty() || self.is_blocked
+        self.is_empty() || self.is_blocked && self.proposed.is_empty()
     }
 
     /// Whether a cleanup is to be answered. Without a majority it is persisted once there is one.
@@ -112,7 +115,10 @@ impl Ledger {
     }
 
     fn is_empty(&self) -> bool {
-        self.attributes.is_empty() && self.memory.is_none() && self.operations.is_none()
+        self.attributes.is_empty()
+            && self.proposed.is_empty()
+            && self.memory.is_none()
+            && self.operations.is_none()
     }
 
     /// They are made from the committed ones, so they have to be set again before each proposal.
@@ -135,10 +141,15 @@ impl Ledger {
 
     /// Whether this value is committed, and no other is on its way.
     pub(super) fn is_stored(&self, node: Option<&str>, name: &str, value: Option<&str>) -> bool {
-        let pending: Option<&Option<String>> =
-            self.attributes.get(&(node.map(str::to_owned), name.to_owned()));
-        pending.is_none_or(|pending| pending.as_deref() == value)
+        let key: (Option<String>, String) = (node.map(str::to_owned), name.to_owned());
+        self.attributes.get(&key).is_none_or(|pending| pending.as_deref() == value)
+            && !self.proposed.contains(&key)
             && self.committed.as_ref().is_some_and(|(_, desired)| desired.notes.find(node, name) == value)
+    }
+
+    /// Trusts the committed values, whatever has been proposed.
+    pub(super) fn forget_proposed(&mut self) {
+        self.proposed.clear();
     }
 
     pub(super) const fn is_blocked(&self) -> bool {
@@ -155,6 +166,9 @@ impl Ledger {
     }
 
     pub(super) fn commit(&mut self, version: Version, desired: &Arc<Desired>) {
+        if self.version() != Some(version) {
+            self.proposed.clear();
+        }
         self.committed = Some((version, Arc::clone(desired)));
         if self.stage != Stage::Proposed {
             self.stage = Stage::Ready;
@@ -177,6 +191,7 @@ impl Ledger {
                 "cannot persist fail counts and fencing history; they are lost if all nodes restart"
             );
         }
+        self.proposed.clear();
         (self.stage, self.operations) = (Stage::Ready, None);
     }
 
@@ -200,7 +215,8 @@ impl Ledger {
         released
     }
 
-    /// Forgets what is committed, and proposes the rest.
+    /// Forgets what is committed, and proposes the rest. After a withdrawal that may be no change at all, because any next version
+    /// rules the withdrawn proposal out.
     pub(super) fn propose(&mut self, now_ns: u64) -> Option<Proposal> {
         let is_ready =
             matches!(self.stage, Stage::Answered(at_ns) if at_ns <= now_ns) || self.stage == Stage::Ready;
@@ -212,16 +228,18 @@ impl Ledger {
             self.give_up("there is no cluster configuration to store it in");
             return None;
         };
-        let (mut notes, mut names) = (Box::new(desired.notes.clone()), Vec::new());
+        let mut notes = Box::new(desired.notes.clone());
         self.attributes.retain(|(node, name), value| {
-            let is_new = notes.find(node.as_deref(), name) != value.as_deref();
+            let is_new = notes.find(node.as_deref(), name) != value.as_deref()
+                || self.proposed.contains(&(node.clone(), name.clone()));
             let has_room = notes.note(node.as_deref(), name, value.as_deref());
             if !has_room {
                 tracing::warn!(name, "cannot persist an attribute that an agent set: too many attributes");
             }
-            names.extend((is_new && has_room).then(|| name.clone()));
             is_new && has_room
         });
+        self.proposed.extend(self.attributes.keys().cloned());
+        let mut names: Vec<String> = self.proposed.iter().map(|(_, name)| name.clone()).collect();
         self.memory.take_if(|memory| notes.memory == **memory);
         if let Some(memory) = &self.memory {
             notes.memory = Memory::clone(memory);
