@@ -117,7 +117,11 @@ impl World {
                 self.set_carrier(slot, false);
                 self.after(u64::from(ms) * MS, Event::Above(Happening::Plugged(slot)));
             }
-            Deed::IsolateServer(slot, ms) => self.isolate_server(slot, u64::from(ms) * MS),
+            Deed::IsolateServer(slot, ms) => {
+                // A promotion waits for the answers of all replicas.
+                self.busy_for(u64::from(ms) * MS);
+                self.isolate_server(slot, u64::from(ms) * MS);
+            }
             Deed::Leave(slot) => self.shut_down(slot),
             Deed::Lose(slot) => {
                 let lasts_ns = self.dice.within(50, 2000) * MS;
