@@ -79,7 +79,8 @@ impl Cluster {
         NODES.iter().try_for_each(|node| self.shell(node, false, switch).map(drop))
     }
 
+    /// Without the sync, a power cut would bring the filler back.
     pub(super) fn free_data_disk(&self, node: &str) -> Result<()> {
-        self.shell(node, true, &format!("rm -f {}/{FILLER}*", self.data_directory())).map(drop)
+        self.shell(node, true, &format!("cd {}; rm -f {FILLER}*; sync .", self.data_directory())).map(drop)
     }
 }
