@@ -75,6 +75,12 @@ impl PhaseRunner<'_> {
                     .arg(&prefix);
                 let status = install.status().context("this part needs micromamba")?;
                 ensure!(status.success(), "micromamba cannot install PostgreSQL 18");
+                // This build puts its socket into /tmp, which the lab's nodes share.
+                let sample = prefix.join("share/postgresql.conf.sample");
+                let settings: String = std::fs::read_to_string(&sample)?;
+                // The file is a hard link into micromamba's cache.
+                std::fs::remove_file(&sample)?;
+                std::fs::write(sample, settings + "unix_socket_directories = '/run/postgresql'\n")?;
             }
             let mut lab: Command = self.workspace.program("env");
             lab.arg(format!("RINGBEAT_PGBIN={}", prefix.join("bin").display()))
