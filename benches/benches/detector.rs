@@ -1,7 +1,5 @@
 //! What the daemon pays for an event of the kernel, alone and in a cluster of full size, and for a handshake.
 
-#![expect(missing_docs, reason = "criterion's macros make public functions")]
-
 use std::hint::black_box;
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};

@@ -1,7 +1,5 @@
 //! What user space pays for a frame: bytes to words and back, the tag, the rules of the receiving slot.
 
-#![expect(missing_docs, reason = "criterion's macros make public functions")]
-
 use std::hint::black_box;
 
 use criterion::{Criterion, criterion_group, criterion_main};

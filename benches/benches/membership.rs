@@ -1,8 +1,6 @@
 //! What the daemon pays for a message of one of 64 nodes: one whose row changes the choice, and one that brings nothing new.
 //! Where all hear one another, and in the worst cluster that there is.
 
-#![expect(missing_docs, reason = "criterion's macros make public functions")]
-
 use std::hint::black_box;
 
 use criterion::{Criterion, criterion_group, criterion_main};

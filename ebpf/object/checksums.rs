@@ -49,7 +49,10 @@ pub(crate) fn first_change(root: &Path) -> io::Result<Option<String>> {
 fn append(root: &Path, path: &Path, record: &mut String) -> io::Result<()> {
     let full = root.join(path);
     if !full.is_dir() {
-        _ = writeln!(record, "{:x}  {}", Sha256::digest(fs::read(full)?), path.display());
+        for byte in Sha256::digest(fs::read(full)?) {
+            _ = write!(record, "{byte:02x}");
+        }
+        _ = writeln!(record, "  {}", path.display());
         return Ok(());
     }
     let mut paths: Vec<_> =

@@ -422,6 +422,6 @@ unsafe fn tell(at: *mut Watch, index: usize, watch: &Watch, now_ns: u64, credit_
             daemon_age_us: 0,
             flags: 0,
         };
-        let _ = maps::EVENTS.output(event, 0);
+        let _ = maps::EVENTS.output(&event, 0);
     }
 }

@@ -21,6 +21,7 @@ use ringbeat_common::lease;
 use ringbeat_common::limits::{GATES_MAX, PASS_ROWS, SERVICE_GATE};
 use ringbeat_common::maps::{AddressKey, Desired, Latch, ipv4_key};
 
+use crate::packet::skb;
 use crate::service_queue::{self, PacketSender};
 use crate::{atomic, clock, maps};
 
@@ -77,7 +78,7 @@ pub(crate) fn passes_out(ctx: &TcContext) -> bool {
 /// Whether the sender is a service that has been stopped, or has no lease.
 #[inline(always)]
 fn is_from_former_service(ctx: &TcContext) -> bool {
-    match service_queue::sender(ctx.skb.skb) {
+    match service_queue::sender(skb(ctx)) {
         PacketSender::Other => false,
         PacketSender::StoppedService => true,
         PacketSender::Service => {
@@ -102,7 +103,7 @@ pub(crate) fn passes_local(ctx: &TcContext) -> bool {
 #[inline(always)]
 pub(crate) fn is_forwarded(ctx: &TcContext) -> bool {
     // SAFETY: the kernel keeps the context for the program's run.
-    unsafe { (*ctx.skb.skb).ingress_ifindex != 0 }
+    unsafe { (*skb(ctx)).ingress_ifindex != 0 }
 }
 
 /// Whether a packet may come in.
@@ -147,7 +148,7 @@ fn is_foreign(ctx: &TcContext, ipv4: u32, ipv6: u32) -> bool {
 #[inline(always)]
 pub(crate) fn passes_cgroup(ctx: &SkBuffContext) -> bool {
     // SAFETY: the kernel keeps the context for the program's run.
-    let ifindex = unsafe { (*ctx.skb.skb).ifindex };
+    let ifindex = unsafe { (*skb(ctx)).ifindex };
     if ifindex == maps::LOOPBACK {
         return true;
     }
@@ -192,7 +193,7 @@ fn spoken_to(ctx: &TcContext) -> Option<AddressKey> {
 #[inline(always)]
 pub(crate) fn ethertype(ctx: &TcContext) -> u16 {
     // SAFETY: the kernel keeps the context for the program's run.
-    u16::from_be(unsafe { (*ctx.skb.skb).protocol } as u16)
+    u16::from_be(unsafe { (*skb(ctx)).protocol } as u16)
 }
 
 /// A value of the packet; none if it ends before.
@@ -202,7 +203,7 @@ pub(crate) fn read<T: Copy>(ctx: &TcContext, offset: u32) -> Option<T> {
     // SAFETY: the helper fills the value whole, or nothing of it.
     unsafe {
         let size = mem::size_of::<T>() as u32;
-        if bpf_skb_load_bytes(ctx.skb.skb.cast(), offset, value.as_mut_ptr().cast(), size) != 0 {
+        if bpf_skb_load_bytes(skb(ctx).cast(), offset, value.as_mut_ptr().cast(), size) != 0 {
             return None;
         }
         Some(value.assume_init())

@@ -106,7 +106,7 @@ fn link_of(place: Place, ifindex: u32) -> Result<Option<Link>, u32> {
 #[inline(always)]
 fn upper(ifindex: u32) -> u32 {
     // SAFETY: a copy of one word.
-    unsafe { maps::LOWER.get(ifindex) }.copied().unwrap_or(ifindex)
+    unsafe { maps::LOWER.get(&ifindex) }.copied().unwrap_or(ifindex)
 }
 
 /// Whether the frame is of this cluster, in a version that we read, and sealed with a key in force.
@@ -234,7 +234,7 @@ fn seen(frame: &Frame, index: usize, now_ns: u64) {
                 daemon_age_us: frame.daemon_age_us(),
                 flags: u32::from(frame.flags()),
             };
-            let _ = maps::EVENTS.output(event, 0);
+            let _ = maps::EVENTS.output(&event, 0);
         }
     }
 }
@@ -315,7 +315,7 @@ fn take_test(ctx: &impl Ingress, place: Place, frame: &mut Frame, node: &Node) -
     }
     if frame.kind() == Kind::TestAnswer as u8 {
         if let Some(event) = test_session::answered(&TestMap, frame, clock::now_ns()) {
-            let _ = maps::EVENTS.output(event, 0);
+            let _ = maps::EVENTS.output(&event, 0);
         }
         return Outcome::Taken;
     }

@@ -7,7 +7,7 @@ use aya_ebpf::programs::{TcContext, XdpContext};
 use ringbeat_common::frame::{FRAME_BYTES, Frame, MAGIC};
 
 use crate::fragments::Fragments;
-use crate::packet::{self, Bytes, Linear, Place};
+use crate::packet::{self, Bytes, Linear, Place, skb};
 
 /// The longest packet that can be a heartbeat, with padding.
 pub(crate) const PACKET_BYTES_MAX: u32 = FRAME_BYTES as u32 + 96;
@@ -136,7 +136,7 @@ impl Ingress for TcContext {
     #[inline(always)]
     fn ifindex(&self) -> u32 {
         // SAFETY: the kernel keeps the context for the program's run.
-        unsafe { (*self.skb.skb).ifindex }
+        unsafe { (*skb(self)).ifindex }
     }
 
     #[inline(always)]
@@ -174,7 +174,7 @@ impl Ingress for TcContext {
     fn load_frame(&self, offset: usize, frame: &mut Frame) -> Option<()> {
         let (start, size) = (addr_of_mut!(*frame).cast(), size_of::<Frame>() as u32);
         // SAFETY: the helper fills exactly the frame.
-        (unsafe { bpf_skb_load_bytes(self.skb.skb.cast(), offset as u32, start, size) } == 0).then_some(())
+        (unsafe { bpf_skb_load_bytes(skb(self).cast(), offset as u32, start, size) } == 0).then_some(())
     }
 
     #[inline(always)]
@@ -187,8 +187,7 @@ impl Ingress for TcContext {
         let difference = u64::from(!before) + u64::from(after);
         let difference = (difference & 0xffff_ffff) + (difference >> 32);
         // SAFETY: the helper checks the offset. It leaves an offloaded checksum alone.
-        (unsafe { bpf_l4_csum_replace(self.skb.skb, offset as u32, 0, difference, IS_UDP) } == 0)
-            .then_some(())
+        (unsafe { bpf_l4_csum_replace(skb(self), offset as u32, 0, difference, IS_UDP) } == 0).then_some(())
     }
 }
 
@@ -208,14 +207,14 @@ impl Bytes for &TcContext {
 #[inline(always)]
 fn has_vlan(ctx: &TcContext) -> bool {
     // SAFETY: the kernel keeps the context for the program's run.
-    unsafe { (*ctx.skb.skb).vlan_present != 0 && (*ctx.skb.skb).vlan_tci & u32::from(packet::VLAN_ID) != 0 }
+    unsafe { (*skb(ctx)).vlan_present != 0 && (*skb(ctx)).vlan_tci & u32::from(packet::VLAN_ID) != 0 }
 }
 
 #[inline(always)]
 fn store<T>(ctx: &TcContext, offset: usize, value: &T) -> Option<()> {
     let (start, size) = (core::ptr::from_ref(value).cast(), size_of::<T>() as u32);
     // SAFETY: the helper reads exactly the value.
-    (unsafe { bpf_skb_store_bytes(ctx.skb.skb, offset as u32, start, size, 0) } == 0).then_some(())
+    (unsafe { bpf_skb_store_bytes(skb(ctx), offset as u32, start, size, 0) } == 0).then_some(())
 }
 
 /// A place of the packet, if the packet reaches so far.

@@ -80,8 +80,8 @@ pub(crate) fn heartbeat_tc(ctx: TcContext) -> i32 {
         Outcome::Pass => (TCX_NEXT, Verdict::Passed.into()),
         // SAFETY: the kernel keeps the context for the program's run.
         Outcome::Answered => unsafe {
-            (*ctx.skb.skb).priority = QUEUE_PRIORITY;
-            (bpf_redirect((*ctx.skb.skb).ifindex, 0) as i32, Verdict::Answered.into())
+            (*packet::skb(&ctx)).priority = QUEUE_PRIORITY;
+            (bpf_redirect((*packet::skb(&ctx)).ifindex, 0) as i32, Verdict::Answered.into())
         },
         Outcome::Taken => (TC_ACT_SHOT, Verdict::Accepted.into()),
         Outcome::Dropped(reason, link) => {

@@ -245,7 +245,7 @@ pub(crate) fn tell_lease(to: u64, now_ns: u64, until_ns: u64, generation: u64) {
         daemon_age_us: 0,
         flags: 0,
     };
-    let _ = EVENTS.output(event, 0);
+    let _ = EVENTS.output(&event, 0);
 }
 
 /// The cluster's id under the key in a place.

@@ -62,7 +62,7 @@ pub(crate) fn exited() -> i32 {
         atomic::store(addr_of_mut!((*at).gone_ns), now_ns);
         atomic::swap(addr_of_mut!((*at).state), state, to);
         // The daemon's pipes close only after its memory is freed, and by then a peer may be starting its services.
-        let _ = maps::DAEMON_EXITS.output(now_ns, 0);
+        let _ = maps::DAEMON_EXITS.output(&now_ns, 0);
     }
     0
 }

@@ -2,6 +2,8 @@
 
 use core::mem;
 
+use aya_ebpf::EbpfContext;
+use aya_ebpf::bindings::__sk_buff;
 use ringbeat_common::frame::{FRAME_BYTES, MAGIC};
 
 const ETHERTYPE_IPV4: u16 = 0x0800;
@@ -18,6 +20,12 @@ const IPV4_BYTES: usize = 20;
 const IPV6_BYTES: usize = 40;
 /// Fragment offset and "more fragments" of an IPv4 header.
 const IPV4_FRAGMENT: u16 = 0x3fff;
+
+/// The socket buffer of a tc or cgroup program, for the fields and helpers that aya does not wrap.
+#[inline(always)]
+pub(crate) fn skb(ctx: &impl EbpfContext) -> *mut __sk_buff {
+    ctx.as_ptr().cast()
+}
 
 /// A packet that has a frame's size, magic and headers.
 #[derive(Clone, Copy)]

@@ -34,7 +34,7 @@ pub(crate) fn sender(packet: *mut __sk_buff) -> PacketSender {
         }
         if gated.contains(&id) {
             let is_stopped =
-                |depth: u64| maps::STOPPED_CGROUPS.get_ptr(ancestor(packet, level + depth)).is_some();
+                |depth: u64| maps::STOPPED_CGROUPS.get_ptr(&ancestor(packet, level + depth)).is_some();
             let has_stopped: bool = is_stopped(RUN_DEPTH) || is_stopped(UNIT_DEPTH);
             return if has_stopped { PacketSender::StoppedService } else { PacketSender::Service };
         }

@@ -61,7 +61,7 @@ extern "C" fn check(number: u64, pass: *mut Pass) -> i64 {
     // SAFETY: `pass` is on the stack of the function above.
     unsafe {
         let next_ns = test_session::expire(&row, (*pass).session, index, (*pass).now_ns, |event| {
-            let _ = maps::EVENTS.output(event, 0);
+            let _ = maps::EVENTS.output(&event, 0);
         });
         if next_ns < (*pass).next_ns {
             (*pass).next_ns = next_ns;

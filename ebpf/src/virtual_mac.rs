@@ -14,6 +14,7 @@ use crate::gate::{
     IPV6_BYTES, IPV6_NEXT_HEADER, ethertype, is_forwarded, read, serves,
 };
 use crate::maps;
+use crate::packet::skb;
 
 type Mac = [u16; 3];
 
@@ -33,13 +34,13 @@ const OPTION: u32 = ADVERTISED + 16;
 #[inline(always)]
 pub(crate) fn accept(ctx: &TcContext) {
     // SAFETY: the kernel keeps the context for the program's run.
-    if unsafe { (*ctx.skb.skb).pkt_type } == PACKET_OTHERHOST
+    if unsafe { (*skb(ctx)).pkt_type } == PACKET_OTHERHOST
         && let Some(mac) = read::<Mac>(ctx, 0)
         && let Some(address) = find(ctx, mac_key(mac))
         && serves(&address)
     {
         // SAFETY: as above.
-        unsafe { bpf_skb_change_type(ctx.skb.skb, PACKET_HOST) };
+        unsafe { bpf_skb_change_type(skb(ctx), PACKET_HOST) };
     }
 }
 
@@ -80,7 +81,7 @@ fn rewrite_discovery(ctx: &TcContext) -> Option<Mac> {
         let old: Mac = read(ctx, OPTION + 2)?;
         let sum = |mac: Mac| u64::from(mac[0]) + u64::from(mac[1]) + u64::from(mac[2]);
         // SAFETY: the helper checks the offset.
-        unsafe { bpf_l4_csum_replace(ctx.skb.skb, ICMP + 2, sum(old), sum(mac), 4) };
+        unsafe { bpf_l4_csum_replace(skb(ctx), ICMP + 2, sum(old), sum(mac), 4) };
         store(ctx, OPTION + 2, mac);
     }
     Some(mac)
@@ -96,11 +97,11 @@ fn mac_of(ctx: &TcContext, address: AddressKey) -> Option<Mac> {
 #[inline(always)]
 fn find(ctx: &TcContext, key: AddressKey) -> Option<AddressKey> {
     // SAFETY: the kernel keeps the context for the program's run, and the value is copied at once.
-    unsafe { maps::MACS.get(on_interface(key, (*ctx.skb.skb).ifindex)).copied() }
+    unsafe { maps::MACS.get(&on_interface(key, (*skb(ctx)).ifindex)).copied() }
 }
 
 #[inline(always)]
 fn store(ctx: &TcContext, offset: u32, mac: Mac) {
     // SAFETY: the helper reads exactly the address, and checks the offset.
-    unsafe { bpf_skb_store_bytes(ctx.skb.skb, offset, mac.as_ptr().cast(), size_of::<Mac>() as u32, 0) };
+    unsafe { bpf_skb_store_bytes(skb(ctx), offset, mac.as_ptr().cast(), size_of::<Mac>() as u32, 0) };
 }

@@ -6,6 +6,7 @@
 //! Deliberately not here: a Rust toolchain and a C linker (without them this program would not exist),
 //! cargo-deny (`verify` says how to get it), and any change to the machine's configuration.
 
+mod bpf_linker;
 pub(crate) mod packaging;
 mod promtool;
 mod services;
@@ -20,9 +21,6 @@ use serde::Serialize;
 
 use self::packaging::{has_zig, install_zig};
 use crate::process::{self, Workspace};
-
-/// The linker's version is pinned: 0.10.4 uses the LLVM 22 that the pinned rustc carries, 0.11 wants LLVM 23.
-const BPF_LINKER_VERSION: &str = "0.10.4";
 
 /// One thing that a machine needs.
 struct Thing {
@@ -321,7 +319,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
     let toolchain = toolchain(workspace);
     let is_there = |thing: &Thing| match thing.source {
         Source::Rustup { file } => has_file(toolchain.as_deref(), file),
-        Source::BpfLinker => has_bpf_linker(workspace),
+        Source::BpfLinker => bpf_linker::is_there(workspace),
         Source::Zig => has_zig(workspace),
         Source::Promtool => promtool::is_there(workspace),
         Source::Debian { program } => packages.has(thing.name, program),
@@ -342,9 +340,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
             Source::Promtool => {
                 install(thing, promtool::installer(workspace), || promtool::is_there(workspace))
             }
-            _ => install(thing, cargo_install(workspace, thing, BPF_LINKER_VERSION), || {
-                has_bpf_linker(workspace)
-            }),
+            _ => install(thing, bpf_linker::installer(workspace)?, || bpf_linker::is_there(workspace)),
         };
         states.push((thing, state));
     }
@@ -448,19 +444,6 @@ fn has_file(toolchain: Option<&Path>, file: &str) -> bool {
 fn rustup_add(workspace: &Workspace, channel: &str, component: &str) -> Command {
     let mut command = workspace.program("rustup");
     command.args(["component", "add", component, "--toolchain", channel]);
-    command
-}
-
-fn has_bpf_linker(workspace: &Workspace) -> bool {
-    let said = process::output_of(workspace.program("bpf-linker").arg("--version"));
-    said.is_some_and(|said| said.split_whitespace().nth(1) == Some(BPF_LINKER_VERSION))
-}
-
-fn cargo_install(workspace: &Workspace, thing: &Thing, version: &str) -> Command {
-    let mut command = workspace.cargo();
-    // `--force`: cargo's books may say that it is there when the program itself does not run.
-    // `--debug`: optimising these tools takes longer than they ever run.
-    command.args(["install", thing.name, "--version", version, "--locked", "--force", "--debug"]);
     command
 }
 

@@ -48,12 +48,12 @@ impl LogWriter {
         let mut options = OpenOptions::new();
         let mut file = options.read(true).append(true).create(true).mode(0o600).open(path(directory, 0))?;
         let mut length = file.metadata()?.len();
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if length > 0 {
             file.read_exact_at(&mut last, length - 1)?;
         }
         // Otherwise half a line would take the next record with it.
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
             length += 1;
         }

@@ -169,15 +169,16 @@ fn exchange(kind: u16, flags: i32, body: Vec<u8>, mut take: impl FnMut(&[u8])) -
     let line = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?;
     let mut header = NetlinkHeader::default();
     (header.message_type, header.flags) = (kind, (libc::NLM_F_REQUEST | flags) as u16);
-    let mut request = [vec![0; header.buffer_len()], body].concat();
-    header.length = request.len() as u32;
-    header.emit(&mut request);
+    header.length = (NetlinkHeader::LEN + body.len()) as u32;
+    let mut request = Vec::new();
+    header.emit(&mut request).map_err(io::Error::other)?;
+    request.extend(body);
     send(&line, &request, SendFlags::empty())?;
     let mut datagram = vec![0; DATAGRAM_BYTES];
     loop {
         let (length, _) = recv(&line, &mut datagram[..], RecvFlags::DONTWAIT)?;
         let mut rest = &datagram[..length];
-        while let Ok(message) = NetlinkBuffer::new_checked(rest) {
+        while let Ok(message) = NetlinkBuffer::new(rest) {
             let body = message.payload();
             rest = rest.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
             if message.message_type() != BY_FAMILY {

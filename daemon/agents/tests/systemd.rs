@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use crate::common::{MONITOR, Stand, is_root, skip, stand, until};
 use ringbeat_agents::{Action, Agent, Code, Every, Order};
-use zbus::zvariant::{ObjectPath, OwnedObjectPath};
-use zbus::{connection, interface};
+use zbus::{ObjectPath, OwnedObjectPath, connection, interface};
 
 /// The units, by name: their state.
 type Units = Arc<Mutex<BTreeMap<String, &'static str>>>;
@@ -169,13 +168,13 @@ fn units_start_and_stop_by_jobs() {
     let played = Played { units: Arc::clone(&units), questions: Mutex::new(0) };
     let mut main = Command::new("sleep").arg("60").spawn().expect("it is there");
     let _systemd = runtime.block_on(async {
-        let mut builder = connection::Builder::address(address.as_str()).expect("an address");
-        builder = builder.serve_at(path_of("web.service"), PlayedService(main.id())).expect("a place");
-        builder = builder.name("org.freedesktop.systemd1").expect("a name");
-        builder = builder.serve_at("/org/freedesktop/systemd1", played).expect("a place");
+        let mut builder = connection::Builder::address(address.as_str());
+        builder = builder.serve_at(path_of("web.service"), PlayedService(main.id()));
+        builder = builder.name("org.freedesktop.systemd1");
+        builder = builder.serve_at("/org/freedesktop/systemd1", played);
         for name in ["web.service", "broken.service", "slow.service", "revived.service", "none.service"] {
             let unit = PlayedUnit { name: name.to_owned(), units: Arc::clone(&units) };
-            builder = builder.serve_at(path_of(name), unit).expect("a place");
+            builder = builder.serve_at(path_of(name), unit);
         }
         builder.build().await.expect("a connection")
     });

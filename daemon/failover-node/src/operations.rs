@@ -320,7 +320,7 @@ fn refusal(reason: RefusalReason) -> Wording {
         RefusalReason::Heard(nodes) => (
             Cause::Heard,
             // One is enough to refuse.
-            nodes & nodes.wrapping_neg(),
+            nodes.isolate_lowest_one(),
             "@ is not off: its heartbeats are received",
             "power it off, or find out why it does not join: `ringbeat doctor`",
         ),

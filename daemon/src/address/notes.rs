@@ -9,9 +9,6 @@ use tokio::io::unix::AsyncFd;
 use crate::netstack::netlink::Subscription;
 use crate::network::changed_interfaces;
 
-/// `struct nlmsghdr`.
-const HEADER_BYTES: usize = 16;
-
 /// The interfaces that notifications were about.
 #[derive(Debug, Default)]
 pub(super) struct LinkChanges {
@@ -45,15 +42,13 @@ impl Notes {
     pub(super) async fn some(&self) -> LinkChanges {
         let Ok(mut ready) = self.0.readable().await else { std::future::pending().await };
         let mut changes = LinkChanges::default();
-        self.0.get_ref().read(|message| match message {
-            Some(message)
-                if message.len() >= HEADER_BYTES
-                    && NetlinkBuffer::new(message).message_type() == libc::RTM_NEWLINK =>
-            {
-                changes.interfaces.extend(changed_interfaces(message));
+        self.0.get_ref().read(|message| match message.map(NetlinkBuffer::new) {
+            Some(Ok(message)) if message.message_type() == libc::RTM_NEWLINK => {
+                changes.interfaces.extend(changed_interfaces(message.into_inner()));
             }
-            Some(_) => {}
-            None => changes.is_incomplete = true,
+            Some(Ok(_)) => {}
+            // Cut short, or lost.
+            Some(Err(_)) | None => changes.is_incomplete = true,
         });
         ready.clear_ready();
         changes

@@ -169,7 +169,7 @@ fn message_of(route: &Route, ifindex: Option<u32>) -> RouteMessage {
     let is_direct = is_ipv4 && route.kind == RouteKind::Unicast && route.gateway.is_none();
     let usual_scope = if is_direct { RouteScope::Link } else { RouteScope::Universe };
     header.scope = route.scope.map_or(usual_scope, RouteScope::from);
-    header.flags.set(RouteFlags::Onlink, route.is_onlink);
+    header.flags.set(RouteFlags::OnLink, route.is_onlink);
     let attributes = [
         Some(RouteAttribute::Table(route.table)),
         (route.prefix_len > 0).then(|| RouteAttribute::Destination(route.destination.into())),

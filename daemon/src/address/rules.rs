@@ -43,13 +43,13 @@ impl RuleList {
 }
 
 fn is_same(one: &RuleMessage, other: &RuleMessage) -> bool {
-    use RuleAttribute::{Destination, FwMark, FwMask, Iifname, Oifname, Priority, Protocol, Source, Table};
+    use RuleAttribute::{Destination, FwMark, FwMask, IifName, OifName, Priority, Protocol, Source, Table};
     let header = |RuleMessage { header: it, .. }: &RuleMessage| {
         (it.family, it.src_len, it.dst_len, it.action, it.flags.contains(RuleFlags::Invert))
     };
     // The kernel leaves most zeros out.
     let counts = |it: &&RuleAttribute| {
-        matches!(it, Protocol(_) | Source(_) | Destination(_) | Iifname(_) | Oifname(_))
+        matches!(it, Protocol(_) | Source(_) | Destination(_) | IifName(_) | OifName(_))
             || matches!(it, Priority(1..) | Table(1..) | FwMark(1..) | FwMask(1..))
     };
     let is_in = |part: &RuleMessage, whole: &RuleMessage| {
@@ -66,7 +66,7 @@ fn rule_message(rule: &RoutingRule) -> RuleMessage {
         [rule.source, rule.destination].map(|net| net.map_or(0, |it| it.prefix_len()));
     header.action = match rule.kind {
         RouteKind::Unicast => RuleAction::ToTable,
-        RouteKind::Blackhole => RuleAction::Blackhole,
+        RouteKind::Blackhole => RuleAction::BlackHole,
         RouteKind::Unreachable => RuleAction::Unreachable,
         RouteKind::Prohibit => RuleAction::Prohibit,
     };
@@ -77,8 +77,8 @@ fn rule_message(rule: &RoutingRule) -> RuleMessage {
         (rule.kind == RouteKind::Unicast).then_some(RuleAttribute::Table(rule.table)),
         rule.source.map(|it| RuleAttribute::Source(it.addr())),
         rule.destination.map(|it| RuleAttribute::Destination(it.addr())),
-        rule.incoming.clone().map(RuleAttribute::Iifname),
-        rule.outgoing.clone().map(RuleAttribute::Oifname),
+        rule.incoming.clone().map(RuleAttribute::IifName),
+        rule.outgoing.clone().map(RuleAttribute::OifName),
         rule.mark.map(|(mark, _)| RuleAttribute::FwMark(mark)),
         rule.mark.map(|(_, mask)| RuleAttribute::FwMask(mask)),
     ];

@@ -76,7 +76,7 @@ impl Interfaces {
     pub fn bridge_below(&self, ifindex: u32) -> Option<(u32, Option<u16>)> {
         let vlan = self.by_index(ifindex)?;
         let bridge = self.by_index(vlan.parent?).filter(|it| it.kind == "bridge")?;
-        Some((bridge.ifindex, Some(vlan.vlan_id?).filter(|_| bridge.filters_vlans)))
+        Some((bridge.ifindex, bridge.filters_vlans.then_some(vlan.vlan_id?)))
     }
 
     /// The interfaces that have this address, each with the address's network there.

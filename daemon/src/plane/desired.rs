@@ -73,10 +73,10 @@ impl DesiredAddresses {
             None => self.there.len() - self.in_more.len() >= DESIRED_FIRST_MAX,
         };
         if is_in_more {
-            self.more.insert(key, desired.0, 0)?;
+            self.more.insert(&key, &desired.0, 0)?;
             self.in_more.insert(key);
         } else {
-            self.first.insert(key, desired.0, 0)?;
+            self.first.insert(&key, &desired.0, 0)?;
         }
         self.there.insert(key, desired);
         Ok(())

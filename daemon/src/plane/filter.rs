@@ -95,7 +95,7 @@ impl TcFilter {
         let mut message = self.message();
         message.attributes.push(TcAttribute::Options(options.map(TcOption::Bpf).to_vec()));
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
-        match netlink.exchange(RouteNetlinkMessage::NewTrafficFilter(message), flags, |_| Ok(())) {
+        match netlink.exchange(RouteNetlinkMessage::NewFilter(message), flags, |_| Ok(())) {
             Ok(_) => Ok(()),
             Err(error) if is_code(&error, libc::EINVAL) => {
                 Err(format!("another tc filter has priority {PRIORITY}; give it a higher number ({error})"))
@@ -112,7 +112,7 @@ impl TcFilter {
     }
 
     fn delete(self) {
-        let request = RouteNetlinkMessage::DelTrafficFilter(self.message());
+        let request = RouteNetlinkMessage::DelFilter(self.message());
         if let Err(error) = Netlink::open().and_then(|mut it| it.exchange(request, NLM_F_ACK, |_| Ok(()))) {
             tracing::debug!(filter = %self, %error, "cannot delete a tc filter");
         }
@@ -122,7 +122,7 @@ impl TcFilter {
     fn list(self, netlink: &mut Netlink) -> Result<Vec<ListedFilter>, NetlinkError> {
         let (mut request, mut listed): (TcMessage, Vec<ListedFilter>) = (self.message(), Vec::new());
         (request.header.handle, request.attributes) = (TcHandle::UNSPEC, vec![TcAttribute::Chain(0)]);
-        netlink.exchange(RouteNetlinkMessage::GetTrafficFilter(request), NLM_F_DUMP, |bytes| {
+        netlink.exchange(RouteNetlinkMessage::GetFilter(request), NLM_F_DUMP, |bytes| {
             let handle: u32 = bytes
                 .get(HANDLE_AT..)
                 .and_then(<[u8]>::first_chunk)
@@ -142,14 +142,14 @@ impl TcFilter {
     fn ensure_qdisc(self, netlink: &mut Netlink, on_qdisc: impl FnOnce()) -> Result<(), String> {
         let message = qdisc_message(self.ifindex);
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-        match netlink.exchange(RouteNetlinkMessage::NewQueueDiscipline(message.clone()), flags, |_| Ok(())) {
+        match netlink.exchange(RouteNetlinkMessage::NewQdisc(message.clone()), flags, |_| Ok(())) {
             Ok(_) => {
                 on_qdisc();
                 Ok(())
             }
             // A request that names a kind is refused if the qdisc is of another.
             Err(error) if is_code(&error, libc::EEXIST) => {
-                ask(netlink, RouteNetlinkMessage::GetQueueDiscipline(message)).map(drop).map_err(|error| {
+                ask(netlink, RouteNetlinkMessage::GetQdisc(message)).map(drop).map_err(|error| {
                     format!(
                         "the interface has an `ingress` qdisc; replace it with `clsact`, which covers both \
                      directions ({error})"
@@ -163,7 +163,7 @@ impl TcFilter {
     fn message(self) -> TcMessage {
         let minor = if self.hook == Hook::Ingress { TcHandle::MIN_INGRESS } else { TcHandle::MIN_EGRESS };
         let mut message = TcMessage::with_index(self.ifindex.cast_signed());
-        message.header.parent = TcHandle { major: u16::MAX, minor };
+        message.header.parent = TcHandle::new(u16::MAX, minor);
         message.header.handle = self.handle.into();
         message.header.info = PRIORITY << 16 | u32::from((libc::ETH_P_ALL as u16).to_be());
         message.attributes.push(TcAttribute::Kind("bpf".to_owned()));
@@ -173,8 +173,7 @@ impl TcFilter {
 
 fn qdisc_message(ifindex: u32) -> TcMessage {
     let mut message = TcMessage::with_index(ifindex.cast_signed());
-    (message.header.parent, message.header.handle) =
-        (TcHandle::CLSACT, TcHandle { major: u16::MAX, minor: 0 });
+    (message.header.parent, message.header.handle) = (TcHandle::CLSACT, TcHandle::new(u16::MAX, 0));
     message.attributes.push(TcAttribute::Kind(CLSACT.to_owned()));
     message
 }
@@ -184,18 +183,14 @@ pub(super) fn remove_unused_qdisc(ifindex: u32) -> Result<(), NetlinkError> {
     let (mut netlink, mut is_used) = (Netlink::open()?, false);
     for minor in [TcHandle::MIN_INGRESS, TcHandle::MIN_EGRESS] {
         let mut request = TcMessage::with_index(ifindex.cast_signed());
-        request.header.parent = TcHandle { major: u16::MAX, minor };
-        netlink.exchange(RouteNetlinkMessage::GetTrafficFilter(request), NLM_F_DUMP, |_| {
+        request.header.parent = TcHandle::new(u16::MAX, minor);
+        netlink.exchange(RouteNetlinkMessage::GetFilter(request), NLM_F_DUMP, |_| {
             is_used = true;
             Ok(())
         })?;
     }
     if !is_used {
-        netlink.exchange(
-            RouteNetlinkMessage::DelQueueDiscipline(qdisc_message(ifindex)),
-            NLM_F_ACK,
-            |_| Ok(()),
-        )?;
+        netlink.exchange(RouteNetlinkMessage::DelQdisc(qdisc_message(ifindex)), NLM_F_ACK, |_| Ok(()))?;
     }
     Ok(())
 }
@@ -204,7 +199,7 @@ pub(super) fn remove_unused_qdisc(ifindex: u32) -> Result<(), NetlinkError> {
 fn ask(netlink: &mut Netlink, request: RouteNetlinkMessage) -> Result<Vec<TcAttribute>, NetlinkError> {
     let mut attributes = Vec::new();
     netlink.exchange(request, NLM_F_ACK | NLM_F_ECHO, |bytes| {
-        if let Ok(RouteNetlinkMessage::NewTrafficFilter(message)) = read(bytes) {
+        if let Ok(RouteNetlinkMessage::NewFilter(message)) = read(bytes) {
             attributes = message.attributes;
         }
         Ok(())

@@ -176,7 +176,7 @@ impl KernelGates {
         }
         // Writing the value cancels the timer in it.
         let mut alarm: Array<MapData, [u64; 2]> = array(&mut self.loaded, "ALARM")?;
-        alarm.set(0, [0; 2], 0).map_err(map_error("ALARM"))
+        alarm.set(0, &[0; 2], 0).map_err(map_error("ALARM"))
     }
 
     /// Makes this process the one whose death closes the gates. The latch says whether that was done.
@@ -231,7 +231,7 @@ impl KernelGates {
         for (gate, key) in (0u64..).zip(&wanted) {
             // A rewritten entry moves, and a program may be reading its old place: open gates must keep theirs.
             if !self.addresses.get(key, 0).is_ok_and(|there| there == gate) {
-                self.addresses.insert(key, gate, 0).map_err(map_error("ADDRESSES"))?;
+                self.addresses.insert(key, &gate, 0).map_err(map_error("ADDRESSES"))?;
             }
         }
         self.own_addresses = wanted;
@@ -245,7 +245,7 @@ impl KernelGates {
         self.point(address, Desired::new(SHUT_GATE, 0, 0))?;
         let key = key_of(address);
         match gate {
-            Some(gate) => self.addresses.insert(key, u64::from(gate), 0).map_err(map_error("ADDRESSES"))?,
+            Some(gate) => self.addresses.insert(&key, &u64::from(gate), 0).map_err(map_error("ADDRESSES"))?,
             None if self.own_addresses.contains(&key) => {
                 self.addresses.remove(&key).map_err(map_error("ADDRESSES"))?
             }

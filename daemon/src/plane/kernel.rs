@@ -227,7 +227,7 @@ impl KernelPlane {
         self.node.fill(0, &Node { slot: NODES_MAX as u64, ..Node::default() });
         for index in 0..SLOTS_MAX {
             self.watch_word(index, offset_of!(Watch, state)).store(0, Ordering::SeqCst);
-            self.slots.set(index as u32, Value(Slot::default()), UNDER_LOCK)?;
+            self.slots.set(index as u32, &Value(Slot::default()), UNDER_LOCK)?;
             self.counters.fill(index, &Counters::default());
             self.trips.fill(index, &empty_trips());
         }
@@ -241,7 +241,7 @@ impl KernelPlane {
     /// Writes what this node is, into the closed plane.
     fn configure(&mut self) -> Result<(), MapError> {
         for place in 0..KEYS_MAX as u32 {
-            self.keys.set(place, [0; 2], 0)?;
+            self.keys.set(place, &[0; 2], 0)?;
         }
         let node = Node { slot: u64::from(self.identity.slot), abi: u64::from(ABI), ..Node::default() };
         self.node.fill(0, &node);
@@ -360,7 +360,7 @@ impl KernelPlane {
         for step in self.identity.keys.steps(ids_of(&node), node.seals as usize) {
             match step {
                 Step::Fill(place, key) => {
-                    self.keys.set(place as u32, key.key, 0)?;
+                    self.keys.set(place as u32, &key.key, 0)?;
                     self.node.word(0, id_word(place)).store(key.cluster_id, Ordering::SeqCst);
                 }
                 Step::Seal(place) => {
@@ -368,7 +368,7 @@ impl KernelPlane {
                 }
                 Step::Empty(place) => {
                     self.node.word(0, id_word(place)).store(0, Ordering::SeqCst);
-                    self.keys.set(place as u32, [0; 2], 0)?;
+                    self.keys.set(place as u32, &[0; 2], 0)?;
                 }
             }
         }
@@ -403,7 +403,7 @@ impl KernelPlane {
         let index = cell(link.id, slot);
         let set = |offset, value| watch_word(&self.watches, index, offset).store(value, Ordering::SeqCst);
         set(offset_of!(Watch, state), 0);
-        self.slots.set(index as u32, Value(Slot::accepting(incarnation)), UNDER_LOCK)?;
+        self.slots.set(index as u32, &Value(Slot::accepting(incarnation)), UNDER_LOCK)?;
         set(offset_of!(Watch, heard_ns), 0);
         set(offset_of!(Watch, unanswered_ns), 0);
         set(offset_of!(Watch, deadline_ns), timing_word(link));

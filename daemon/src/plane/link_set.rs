@@ -66,7 +66,7 @@ impl LinkSet {
     /// Whether such a beat is due. It counts as sent then.
     pub fn take_extra(&self, now_ns: u64) -> bool {
         let take = |at_ns| (at_ns <= now_ns).then_some(u64::MAX);
-        let is_due: bool = self.extra_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
+        let is_due: bool = self.extra_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
         self.is_urgent.swap(false, Ordering::Relaxed) || is_due
     }
 

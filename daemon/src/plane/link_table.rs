@@ -48,7 +48,7 @@ impl LinkTable {
     pub fn set_interface(&self, link: u8, ifindex: u32, own: Option<IpAddr>) {
         let key: AddressKey = own.map(super::gates::key_of).unwrap_or_default();
         // Without the address, frames reach the socket, and the self-check reports that.
-        let _ = self.addresses.lock().unwrap_or_else(PoisonError::into_inner).set(link.into(), key, 0);
+        let _ = self.addresses.lock().unwrap_or_else(PoisonError::into_inner).set(link.into(), &key, 0);
         self.update(usize::from(link), |word| word & !IFINDEX_BITS | u64::from(ifindex));
     }
 
@@ -64,10 +64,8 @@ impl LinkTable {
     }
 
     fn update(&self, id: usize, change: impl Fn(u64) -> u64) {
-        let _ = self
-            .links
-            .word(id, 0)
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |word| Some(change(word)));
+        let _ =
+            self.links.word(id, 0).try_update(Ordering::SeqCst, Ordering::SeqCst, |word| Some(change(word)));
     }
 }
 

@@ -22,7 +22,6 @@ use thiserror::Error;
 use super::attach::InterfaceProgram;
 use super::pins::{GATE_CGROUP, Pins, cgroup_pin, gated_cgroup};
 use super::programs::{self, Programs, Refusals, Store};
-use crate::sys::blindfold::without_files;
 use crate::sys::clock::skewed_by;
 
 /// The gate that stands where no service address is meant to be.
@@ -156,9 +155,7 @@ impl Loaded {
             let refusals = Refusals::new();
             return Ok(Self { programs, kept, refusals, found_pins, held: Vec::new() });
         }
-        // The programs look into no type of the kernel.
-        let mut loader = without_files(EbpfLoader::new).unwrap_or_default();
-        loader.btf(None);
+        let mut loader = EbpfLoader::new();
         if let Some(pins) = pins {
             for name in Pins::maps() {
                 loader.map_pin_path(name, pins.path(name));

@@ -33,7 +33,7 @@ impl MacTable {
             .try_for_each(|(key, _)| self.map.remove(&key))?;
         for (key, value) in wanted {
             if self.entries.get(&key) != Some(&value) {
-                self.map.insert(key, value, 0)?;
+                self.map.insert(&key, &value, 0)?;
                 self.entries.insert(key, value);
             }
         }

@@ -84,7 +84,7 @@ impl CgroupObserver for ServiceCgroups {
         {
             let _ = stopped.map.remove(&oldest);
         }
-        match stopped.map.insert(id, 1, 0) {
+        match stopped.map.insert(&id, &1, 0) {
             Ok(()) => stopped.ids.push_back(id),
             Err(error) => tracing::warn!(%error, "cannot drop the queued packets of a stopped service"),
         }

@@ -158,19 +158,18 @@ fn notify_status(text: &str) {
 
 /// Keeps systemd from killing a stalled daemon for which the peers would still wait.
 pub fn extend_watchdog(stall_ms: u32) {
-    let (stall_us, mut timeout_us) = (u64::from(stall_ms) * 1000, 0);
-    if sd_notify::watchdog_enabled(false, &mut timeout_us) && stall_us > timeout_us / 2 {
-        notify(NotifyState::Custom(&format!("WATCHDOG_USEC={}", stall_us + timeout_us)));
+    let stall = Duration::from_millis(stall_ms.into());
+    if let Some(timeout) = sd_notify::watchdog_enabled()
+        && stall > timeout / 2
+    {
+        notify(NotifyState::Custom(&format!("WATCHDOG_USEC={}", (stall + timeout).as_micros())));
     }
 }
 
 async fn feed_watchdog(flags: Arc<SharedFlags>) {
-    let mut timeout_us = 0;
-    if !sd_notify::watchdog_enabled(false, &mut timeout_us) {
-        return;
-    }
+    let Some(timeout) = sd_notify::watchdog_enabled() else { return };
     loop {
-        tokio::time::sleep(Duration::from_micros(timeout_us / 4)).await;
+        tokio::time::sleep(timeout / 4).await;
         if flags.has_run.swap(false, Ordering::AcqRel) {
             notify(NotifyState::Watchdog);
         }
@@ -178,7 +177,7 @@ async fn feed_watchdog(flags: Arc<SharedFlags>) {
 }
 
 fn notify(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(false, &[state]) {
+    if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "cannot notify systemd");
     }
 }

@@ -3,7 +3,6 @@
 //! Each thing here has a safe face; the rest of the daemon forbids `unsafe`.
 #![allow(unsafe_code, reason = "this is the room for it")]
 
-pub mod blindfold;
 pub mod bpf;
 pub mod clock;
 pub(crate) mod host;

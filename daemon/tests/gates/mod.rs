@@ -62,7 +62,7 @@ impl Gates {
         let mut addresses: HashMap<MapData, AddressKey, u64> =
             HashMap::try_from(loaded.take("ADDRESSES").expect("a map")).expect("a hash map");
         for (address, gate) in [(IpAddr::V4(LEASED4), GATE4), (IpAddr::V6(LEASED6), GATE6)] {
-            addresses.insert(key(address), gate as u64, 0).expect("inserted");
+            addresses.insert(&key(address), &(gate as u64), 0).expect("inserted");
         }
         let gates = Self {
             table: mapped(&mut loaded, "LEASE", 1),
@@ -290,7 +290,7 @@ fn an_address_of_the_desired_state_has_the_gate_that_it_is_pointed_at() {
     gates.hold(1 << SERVICE_GATE, LONG_US);
     assert_eq!(gates.verdict(OUT, &packet), NEXT, "nobody has named it");
     let mut place = |place: Desired| {
-        desired.insert(key(THIRD4.into()), place.0, 0).expect("inserted");
+        desired.insert(&key(THIRD4.into()), &place.0, 0).expect("inserted");
     };
     let mut point = |gate| place(Desired::new(gate, 24, u32::MAX));
     point(SERVICE_GATE);

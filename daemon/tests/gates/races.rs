@@ -67,7 +67,7 @@ fn nothing_passes_while_entries_are_replaced() {
     let mut point_all = |gate: usize| {
         for last in 0..DESIRED_FIRST_MAX {
             let address = IpAddr::from([198, 18, 0, last as u8]);
-            desired.insert(key(address), Desired::new(gate, 24, 1).0, 0).expect("inserted");
+            desired.insert(&key(address), &Desired::new(gate, 24, 1).0, 0).expect("inserted");
         }
     };
     point_all(SHUT_GATE);

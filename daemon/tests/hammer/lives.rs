@@ -71,7 +71,7 @@ fn switch_lives(how: Switch) -> Tally {
             match how {
                 Switch::Accept => daemon.accept(1, peer(k)).expect("accepted"),
                 Switch::Unlocked => {
-                    slots.set(index, Value(Slot::accepting(peer(k))), 0).expect("set");
+                    slots.set(index, &Value(Slot::accepting(peer(k))), 0).expect("set");
                 }
                 Switch::StateFirst => {
                     let life = daemon.slot(0, 1).incarnation;
@@ -79,7 +79,7 @@ fn switch_lives(how: Switch) -> Tally {
                     for _ in 0..20 {
                         std::hint::spin_loop();
                     }
-                    slots.set(index, Value(Slot::accepting(peer(k))), 4).expect("set");
+                    slots.set(index, &Value(Slot::accepting(peer(k))), 4).expect("set");
                 }
             }
             steps.done.store(k, SEQ);

@@ -80,7 +80,7 @@ pub(crate) fn begins(ctx: RawTracePointContext) -> i32 {
         // SAFETY: the helper reads the number of this core.
         let core = u64::from(unsafe { bpf_get_smp_processor_id() });
         // A full ring: thousands wait there to be told.
-        let _ = STALLS.output::<[u64; 4]>([since, now, core, ctx.arg::<u64>(0)], NO_WAKEUP);
+        let _ = STALLS.output::<[u64; 4]>(&[since, now, core, ctx.arg::<u64>(0)], NO_WAKEUP);
     }
     0
 }

@@ -7,7 +7,9 @@
 #![no_main]
 
 use aya_ebpf::{
+    EbpfContext as _,
     bindings::{
+        __sk_buff,
         tcx_action_base::{TCX_DROP, TCX_NEXT},
         xdp_action::XDP_PASS,
     },
@@ -52,9 +54,9 @@ pub(crate) fn pass(_: XdpContext) -> u32 {
 #[inline(always)]
 fn is_cut(ctx: &TcContext) -> bool {
     // SAFETY: the context is the kernel's own and lives as long as the program runs.
-    let port = unsafe { (*ctx.skb.skb).ifindex };
+    let port = unsafe { (*ctx.as_ptr().cast::<__sk_buff>()).ifindex };
     // SAFETY: the lab writes an entry before it attaches the port, and leaves it alone from then on.
-    let Some(index) = (unsafe { PORTS.get(port) }) else { return false };
+    let Some(index) = (unsafe { PORTS.get(&port) }) else { return false };
     let Some(mask) = CUTS.get_ptr(*index) else { return false };
     // SAFETY: the pointer comes from the map; the lab's stores are aligned and of 64 bits.
     let mask = unsafe { core::ptr::read_volatile(mask) };

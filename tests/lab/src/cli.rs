@@ -263,7 +263,7 @@ fn exec(lab: &Lab, node: &str, line: &[String], output: Output) -> Result<ExitCo
     let code = code_of(said.status);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (stdout, stderr) = (text(&said.stdout), text(&said.stderr));
-    say(output, "", json!({"node": node.name(), "code": code, "stdout": stdout, "stderr": stderr}))?;
+    _ = say(output, "", json!({"node": node.name(), "code": code, "stdout": stdout, "stderr": stderr}))?;
     Ok(ExitCode::from(code))
 }
 

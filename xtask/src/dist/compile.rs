@@ -58,9 +58,16 @@ fn sysroot(workspace: &Workspace, target: &str) -> Result<Option<PathBuf>> {
     // Renamed last, so that an interrupted run leaves no partial sysroot.
     let partial = sysroot.join(&libraries).with_extension("partial");
     empty_directory(&partial)?;
-    for entry in fs::read_dir(build.join(target).join("release/deps"))? {
-        let entry = entry?;
-        copy(&entry.path(), &partial.join(entry.file_name()), 0o644)?;
+    // Cargo leaves each library in `build/PACKAGE/HASH/out`.
+    for package in fs::read_dir(build.join(target).join("release/build"))? {
+        for unit in fs::read_dir(package?.path())? {
+            for entry in fs::read_dir(unit?.path().join("out"))? {
+                let entry = entry?;
+                if entry.path().extension().is_some_and(|it| it == "rlib" || it == "rmeta") {
+                    copy(&entry.path(), &partial.join(entry.file_name()), 0o644)?;
+                }
+            }
+        }
     }
     fs::rename(partial, sysroot.join(libraries))?;
     fs::remove_dir_all(build)?;

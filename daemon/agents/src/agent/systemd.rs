@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use zbus::connection::{Builder, Connection};
-use zbus::zvariant::{DynamicType, OwnedObjectPath, OwnedValue};
+use zbus::wire::DynamicType;
+use zbus::{OwnedObjectPath, OwnedVariant};
 
 use super::Refusal;
 use super::shutdown_order::{DROP_IN_NAME, ShutdownOrder};
@@ -285,7 +286,7 @@ pub(crate) struct Systemd(Connection);
 
 impl Systemd {
     async fn open(bus: Option<&str>) -> zbus::Result<Self> {
-        let builder = bus.map_or_else(Builder::system, Builder::address)?;
+        let builder = bus.map_or_else(Builder::system, Builder::address);
         builder.build().await.map(Self)
     }
 
@@ -297,7 +298,7 @@ impl Systemd {
 
     pub(crate) async fn service_property<T>(&self, unit: &str, name: &str) -> Result<T, Refusal>
     where
-        T: TryFrom<OwnedValue, Error = zbus::zvariant::Error>,
+        T: TryFrom<OwnedVariant, Error = zbus::Error>,
     {
         let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
         self.get(&path, SERVICE, name).await
@@ -429,9 +430,9 @@ impl Systemd {
 
     async fn get<T>(&self, path: &str, interface: &str, name: &str) -> Result<T, Refusal>
     where
-        T: TryFrom<OwnedValue, Error = zbus::zvariant::Error>,
+        T: TryFrom<OwnedVariant, Error = zbus::Error>,
     {
-        let value: OwnedValue =
+        let value: OwnedVariant =
             self.ask(path, PROPERTIES, "Get", &(interface, name)).await.map_err(refusal)?;
         T::try_from(value).map_err(|error| (Code::Generic, format!("{name}: {error}")))
     }

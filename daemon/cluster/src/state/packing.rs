@@ -7,6 +7,7 @@
 //! Deliberately not here: how a message or a row says that it is packed; checksums, which the ring and the store have.
 
 use bytes::Bytes;
+use lz4_flex::block::{compress_prepend_size, decompress_into, uncompressed_size};
 
 /// What is shorter is a few packets, and a page of the disk.
 const PACKED_FROM: usize = 4096;
@@ -16,7 +17,7 @@ const SAMPLE: usize = 2048;
 /// None if it would not save a third.
 pub(super) fn pack(bytes: &[u8]) -> Option<Bytes> {
     let shrunk = |bytes: &[u8]| {
-        Some(lz4_flex::compress_prepend_size(bytes)).filter(|packed| packed.len() * 3 <= bytes.len() * 2)
+        Some(compress_prepend_size(bytes)).filter(|packed| packed.len() * 3 <= bytes.len() * 2)
     };
     if bytes.len() < PACKED_FROM {
         return None;
@@ -27,9 +28,9 @@ pub(super) fn pack(bytes: &[u8]) -> Option<Bytes> {
 
 /// None if it is not exactly something packed of so many bytes at the most.
 pub(super) fn unpack(packed: &[u8], bytes_max: usize) -> Option<Bytes> {
-    let (length, block) = lz4_flex::block::uncompressed_size(packed).ok()?;
+    let (length, block) = uncompressed_size(packed).ok()?;
     let mut bytes = (length <= bytes_max).then(|| vec![0; length])?;
-    (lz4_flex::decompress_into(block, &mut bytes).ok()? == length).then(|| bytes.into())
+    (decompress_into(block, &mut bytes).ok()? == length).then(|| bytes.into())
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ impl KernelTrace {
         let map_id: u32 = map.info()?.id();
         let mut words: Array<MapData, u64> = Map::from_map_data(map)?.try_into()?;
         // A killed command may have left tracing on, and records of its own filters.
-        words.set(word::UNTIL_NS, 0, 0)?;
+        words.set(word::UNTIL_NS, &0, 0)?;
         let (sender, records) = mpsc::channel();
         let mut logger = EbpfLogger::init_from_id_with_logger(program_id, RecordSender(sender))?;
         logger.flush();
@@ -91,7 +91,7 @@ impl KernelTrace {
             (word::RATE, filter.per_second),
             (word::WINDOW_NS, 0),
         ] {
-            words.set(index, value, 0)?;
+            words.set(index, &value, 0)?;
         }
         let accounted: u64 = words.get(&word::MATCHED, 0)?;
         Ok(Self { folder: folder.to_owned(), map_id, words, logger, records, accounted, _lock: lock })
@@ -104,7 +104,7 @@ impl KernelTrace {
 
     /// Waits for records, no longer than `timeout`.
     pub(super) fn read(&mut self, timeout: Duration) -> Vec<TraceRecord> {
-        let _ = self.words.set(word::UNTIL_NS, (boot_time() + RENEWAL).as_nanos() as u64, 0);
+        let _ = self.words.set(word::UNTIL_NS, &((boot_time() + RENEWAL).as_nanos() as u64), 0);
         let timeout: Option<Timespec> = timeout.try_into().ok();
         let _ = poll(&mut [PollFd::new(&self.logger, PollFlags::IN)], timeout.as_ref());
         self.take_records()
@@ -112,7 +112,7 @@ impl KernelTrace {
 
     /// Switches tracing off. Returns the last records, and how many frames the rate limit or a full ring has cost in all.
     pub(super) fn finish(mut self) -> (Vec<TraceRecord>, u64) {
-        let _ = self.words.set(word::UNTIL_NS, 0, 0);
+        let _ = self.words.set(word::UNTIL_NS, &0, 0);
         let matched: u64 = self.words.get(&word::MATCHED, 0).unwrap_or(0);
         (self.take_records(), matched.saturating_sub(self.accounted))
     }
@@ -127,7 +127,7 @@ impl KernelTrace {
 
 impl Drop for KernelTrace {
     fn drop(&mut self) {
-        let _ = self.words.set(word::UNTIL_NS, 0, 0);
+        let _ = self.words.set(word::UNTIL_NS, &0, 0);
     }
 }
 

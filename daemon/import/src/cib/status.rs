@@ -111,7 +111,7 @@ impl<'a> Converter<'a> {
         let numbered = id.rsplit_once(':').and_then(|(base, number)| {
             let name = self.names.get(base)?;
             let clone = configured.get(name.as_str())?.clone?;
-            Some((name.clone(), Some(number.parse().ok()?).filter(|_| clone.globally_unique)))
+            Some((name.clone(), clone.globally_unique.then_some(number.parse().ok()?)))
         });
         numbered.unwrap_or_else(|| {
             let name = self.names.get(id).map_or(id, String::as_str);

@@ -387,7 +387,7 @@ impl World {
         for to in bits(to) {
             self.counts.ring_frames += 1;
             let heard = self.nodes[usize::from(from)].daemon.edges[usize::from(to)];
-            let links = if heard == 0 { (1 << self.plan.links) - 1 } else { heard & heard.wrapping_neg() };
+            let links = if heard == 0 { (1 << self.plan.links) - 1 } else { heard.isolate_lowest_one() };
             for link in bits(u64::from(links)) {
                 let Some(wait_ns) = self.travels(link, from, to).filter(|_| self.wires.lets_ring(from, to))
                 else {

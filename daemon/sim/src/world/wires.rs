@@ -22,8 +22,8 @@ impl Wires {
         if let Some((one, other)) = plan.broken_path {
             wires.one(1, one, 1 << other);
         }
-        for link in 0..links {
-            for slot in ringbeat_cluster::slots::bits(plan.absent[link]) {
+        for (link, absent) in plan.absent.iter().enumerate().take(links) {
+            for slot in ringbeat_cluster::slots::bits(*absent) {
                 wires.part(link, 1 << slot);
             }
         }

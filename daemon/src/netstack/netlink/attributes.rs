@@ -8,9 +8,7 @@ pub(crate) struct Attributes<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Attributes<'a> {
     pub(crate) fn get(self, kind: u16) -> Option<&'a [u8]> {
-        let found = NlasIterator::new(self.0).map_while(Result::ok).find(|it| it.kind() == kind)?;
-        let length: usize = found.length().into();
-        found.into_inner().get(4..length)
+        Some(NlasIterator::new(self.0).ok()?.find(|it| it.kind_bare() == kind)?.value())
     }
 
     pub(crate) fn nested(self, kind: u16) -> Self {

@@ -14,12 +14,13 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
+use libc::{NLMSG_DONE, NLMSG_ERROR, NLMSG_NOOP};
 use netlink_packet_core::{
-    DefaultNla, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REPLACE,
-    NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NLMSG_NOOP, NetlinkBuffer, NetlinkMessage, NetlinkPayload,
+    DefaultNla, Emitable as _, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL,
+    NLM_F_REPLACE, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::address::{
-    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol};
@@ -281,9 +282,9 @@ impl Netlink {
             IpAddr::V6(_) => {
                 message.header.family = AddressFamily::Inet6;
                 // Detection of duplicates takes a second, in which the address does not answer.
-                message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+                message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
                 // A deprecated address is not chosen as the source of new connections (RFC 6724, section 5, rule 3).
-                let mut lifetimes = CacheInfo::default();
+                let mut lifetimes = AddressCacheInfo::default();
                 (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, u32::MAX);
                 message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
             }
@@ -352,9 +353,8 @@ impl Netlink {
         self.sequence = self.sequence.wrapping_add(1);
         let mut request = NetlinkMessage::from(message);
         (request.header.flags, request.header.sequence_number) = (NLM_F_REQUEST | flags, self.sequence);
-        request.finalize();
-        let mut bytes = vec![0; request.buffer_len()];
-        request.serialize(&mut bytes);
+        let mut bytes = Vec::new();
+        request.emit(&mut bytes).map_err(|error| NetlinkError::Refused(io::Error::other(error)))?;
         let unanswered = |error: Errno| NetlinkError::Unanswered(io::Error::from(error).to_string());
         send(&socket, &bytes, SendFlags::empty()).map_err(unanswered)?;
         let answered = answer(&socket, self.sequence, &mut self.buffer, take);
@@ -385,12 +385,12 @@ fn answer(
         }
         let mut rest = &buffer[..length];
         while !rest.is_empty() {
-            let message = NetlinkBuffer::new_checked(rest).map_err(|_| cut_short())?;
+            let message = NetlinkBuffer::new(rest).map_err(|_| cut_short())?;
             let (length, flags, payload) = (message.length() as usize, message.flags(), message.payload());
             let code = payload.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
             if message.sequence_number() == sequence {
                 whole &= flags & NLM_F_DUMP_INTR == 0;
-                match message.message_type() {
+                match message.message_type().into() {
                     NLMSG_ERROR | NLMSG_DONE if code < 0 => {
                         return Err(NetlinkError::Refused(io::Error::from_raw_os_error(-code)));
                     }

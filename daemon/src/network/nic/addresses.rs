@@ -115,7 +115,7 @@ impl PortAddress {
         } else {
             message.header.family = AddressFamily::Inet6;
             // The handshake finds a duplicate, and does not take a second.
-            message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+            message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
         }
         message
     }

@@ -94,7 +94,7 @@ impl Layout {
             let sign = if rng.u8(..4) == 0 && may_repel { "-" } else { "" };
             // Pacemaker applies a finite aversion to a clone instance by instance, so their numbers would decide.
             let is_tie = sign == "-" && first.ends_with("-clone") && !is_promoted;
-            let finite = Some(score(rng)).filter(|_| !is_tie);
+            let finite = (!is_tie).then_some(score(rng));
             let score = pick(rng, &[None, None, finite]).unwrap_or_else(|| "INFINITY".to_owned());
             (id.clone(), format!("colocation {id} {then} {role} {first} {sign}{score}"))
         } else {

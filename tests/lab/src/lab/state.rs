@@ -112,12 +112,11 @@ pub fn labs() -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// The folder of the workspace's programs: where this one lies, or its parent for a test in `deps`.
+/// The folder of the workspace's programs: where this one lies, or for a test the one that has `build/PACKAGE/HASH/out`.
 pub(crate) fn bin_dir() -> Result<PathBuf> {
     let own = env::current_exe().context("cannot find the own program")?;
     let dir = own.parent().context("the own program lies in no folder")?;
-    let nested = dir.ends_with("deps") || dir.ends_with("examples");
-    Ok(if nested { dir.parent().unwrap_or(dir) } else { dir }.to_path_buf())
+    Ok(dir.ancestors().nth(if dir.ends_with("out") { 4 } else { 0 }).unwrap_or(dir).to_path_buf())
 }
 
 /// A program of the workspace, by name.

@@ -4,6 +4,7 @@
 //! with the switch. Other calls reach them through `/proc/PID/root` of the switch's process 1.
 
 use std::{
+    ffi::{CStr, CString},
     fs,
     os::fd::AsFd as _,
     path::{Path, PathBuf},
@@ -16,7 +17,7 @@ use aya::{
     programs::{
         LinkOrder, SchedClassifier, TcAttachType, Xdp, XdpMode,
         links::FdLink,
-        tc::{self, TcAttachOptions},
+        tc::{self, TcAttach},
     },
 };
 
@@ -68,9 +69,7 @@ pub(super) fn attach(spec: &LabSpec, switch: ProcessId, slots: &[u8]) -> Result<
     fs::create_dir_all(&links).with_context(|| format!("cannot create {}", links.display()))?;
     spaces::within(switch, NETWORK, || -> Result<()> {
         // The first call makes the maps, a later one for a node that was booted finds them by their pins.
-        // Parsing the kernel's types would take longer than all else here, and the programs need none.
-        let mut ebpf = ringbeatd::sys::blindfold::without_files(EbpfLoader::new)?
-            .btf(None)
+        let mut ebpf = EbpfLoader::new()
             .map_pin_path(CUTS, pins.join(CUTS))
             .map_pin_path(PORTS, pins.join(PORTS))
             .load(object)
@@ -82,16 +81,17 @@ pub(super) fn attach(spec: &LabSpec, switch: ProcessId, slots: &[u8]) -> Result<
         let cut: &mut SchedClassifier = ebpf.program_mut(CUT).with_context(|| absent(CUT))?.try_into()?;
         cut.load().context("the kernel refuses the switch's program `cut`")?;
         for (_, _, name) in &wires {
-            let order = TcAttachOptions::TcxOrder(LinkOrder::default());
-            match cut.attach_with_options(name, TcAttachType::Egress, order) {
+            let port = CString::new(name.as_str())?;
+            let tcx = TcAttach::Tcx { attach_type: TcAttachType::Egress, order: LinkOrder::default() };
+            match cut.attach(&port, tcx) {
                 Ok(id) => pin(FdLink::try_from(cut.take_link(id)?)?, &links.join(name))?,
-                Err(_) => add_filter(cut, name).with_context(|| format!("cannot attach `cut` to {name}"))?,
+                Err(_) => add_filter(cut, &port).with_context(|| format!("cannot attach `cut` to {name}"))?,
             }
         }
         let pass: &mut Xdp = ebpf.program_mut(PASS).with_context(|| absent(PASS))?.try_into()?;
         pass.load().context("the kernel refuses the switch's program `pass`")?;
         for (_, _, name) in wires.iter().filter(|(link, ..)| *link != SERVICE) {
-            let attached = pass.attach(name, XdpMode::Driver);
+            let attached = pass.attach(&CString::new(name.as_str())?, XdpMode::Driver);
             let id = attached.with_context(|| format!("cannot attach `pass` to {name}"))?;
             pin(FdLink::try_from(pass.take_link(id)?)?, &links.join(format!("{name}-xdp")))?;
         }
@@ -100,10 +100,10 @@ pub(super) fn attach(spec: &LabSpec, switch: ProcessId, slots: &[u8]) -> Result<
 }
 
 /// Before Linux 6.6 there is no tcx. A filter needs no pin: it lasts as long as its port.
-fn add_filter(cut: &mut SchedClassifier, port: &str) -> Result<()> {
+fn add_filter(cut: &mut SchedClassifier, port: &CStr) -> Result<()> {
     tc::qdisc_add_clsact(port)?;
-    let id =
-        cut.attach_with_options(port, TcAttachType::Egress, TcAttachOptions::Netlink(Default::default()))?;
+    let filter = TcAttach::Netlink { parent: TcAttachType::Egress.into(), options: Default::default() };
+    let id = cut.attach(port, filter)?;
     std::mem::forget(cut.take_link(id)?);
     Ok(())
 }
@@ -120,7 +120,7 @@ fn number(mut ports: HashMap<&mut MapData, u32, u32>, wires: &[(u8, u8, String)]
     let names = wires.iter().map(|(_, _, name)| name.as_str());
     let indexes = net::indexes(names).context("a port of the switch is missing")?;
     for (ifindex, place) in indexes.into_iter().zip(places) {
-        ports.insert(ifindex, place, 0)?;
+        ports.insert(&ifindex, &place, 0)?;
     }
     Ok(())
 }

@@ -61,7 +61,8 @@ fn another_member_makes_up_for_a_report_that_was_not_stored() {
     let text = format!("{DUMMY}{DEVICE}");
     for (is_written, has_returned) in [(true, false), (false, false), (true, true)] {
         let mut cluster = Cluster::new(3, &text);
-        let report = Some(cluster.shut_down_last().report).filter(|_| is_written).unwrap_or_default();
+        let written = cluster.shut_down_last().report;
+        let report = if is_written { written } else { Default::default() };
         if has_returned {
             let cut_off = cluster.machines[1].take();
             cluster.boot(2, &toml::from_str(&text).expect("a configuration"));

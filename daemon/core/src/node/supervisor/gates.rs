@@ -159,7 +159,7 @@ impl Gates {
         let mut next: Vec<_> = gates().map(|(at, gate)| gate.or(is_free(at).then_some(at))).collect();
         let misplaced = || gates().filter_map(|(at, gate)| Some((at, gate.filter(|gate| *gate != at)?)));
         // Addresses that have swapped places need a spare gate.
-        let spare = Some(count as u8).filter(|_| next == self.kernel_gates && count < ADDRESSES_MAX);
+        let spare = (next == self.kernel_gates && count < ADDRESSES_MAX).then_some(count as u8);
         let home = misplaced().find(|(at, _)| is_free(*at)).map(|(at, from)| (at, from, at));
         let moved = home.or_else(|| misplaced().next().zip(spare).map(|((at, from), to)| (at, from, to)));
         moved.inspect(|(at, _, to)| next[usize::from(*at)] = Some(*to));

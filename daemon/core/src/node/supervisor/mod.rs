@@ -316,7 +316,7 @@ impl Supervisor {
             }
             ToSupervisor::RingLost(view) => {
                 self.event(ViewEvent::RingLost, view, kernel.now_ns());
-                self.to_renew = Some((view, true)).filter(|_| self.mutation != Mutation::RingKeptWhenLost);
+                self.to_renew = (self.mutation != Mutation::RingKeptWhenLost).then_some((view, true));
             }
             ToSupervisor::Renew(view) => drop(self.to_renew.get_or_insert((view, false))),
             ToSupervisor::RingAnswered(slot) => {
