@@ -123,7 +123,7 @@ fn broken_files_are_refused_with_their_line() {
         ("<!DOCTYPE cib [<!ENTITY a \"b\">]><cib/>".to_owned(), None, "document type"),
         ("\n<cib/>".to_owned(), Some(2), "no <configuration>"),
         (deep, Some(2), "nested more than"),
-        (bottomless, Some(1), "ends inside"),
+        (bottomless, None, "nests them too deeply"),
     ] {
         let error = parse(&text).expect_err(message);
         assert!(error.at.line == line && error.message.contains(message), "{error}");

@@ -26,7 +26,7 @@ pub(super) fn parse<'t>(text: &'t str, file: &Location) -> Result<Document<'t>, 
         match error {
             roxmltree::Error::NodesLimitReached => file.error(
                 "import.too_large",
-                format!("the file has more than {XML_NODES_MAX} XML nodes"),
+                format!("the file has more than {XML_NODES_MAX} XML nodes, or nests them too deeply"),
                 help,
             ),
             roxmltree::Error::DtdDetected => file.invalid("a CIB has no document type declaration", help),
