@@ -12,7 +12,7 @@ use ringbeat_postgres::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{Cluster, NodeAttribute};
-use super::data::write_durably;
+use super::data_directory::write_durably;
 use super::session::Session;
 use super::settings::Settings;
 

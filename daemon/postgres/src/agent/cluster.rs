@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_postgres::{ClusterFacts, NodeId, NodeSet, PrimaryRecord};
 
-use super::data;
+use super::data_directory;
 use super::privileges::as_root;
 
 /// The longest value that is published. An attribute has 256 bytes with its name.
@@ -136,7 +136,8 @@ impl Cluster {
     }
 
     pub(super) fn facts(&self) -> Result<ClusterFacts> {
-        let report = |node: &NodeId| (*node, self.get(*node, NodeAttribute::Data).map(data::from_report));
+        let report =
+            |node: &NodeId| (*node, self.get(*node, NodeAttribute::Data).map(data_directory::from_report));
         Ok(ClusterFacts {
             own: self.own,
             record: self.record()?,

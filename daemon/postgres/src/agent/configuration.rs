@@ -8,7 +8,7 @@ use ringbeat_postgres::{NodeId, NodeSet};
 
 use super::accounts::{GROUP_ROLE, PeerLogin};
 use super::cluster::Cluster;
-use super::data;
+use super::data_directory;
 use super::programs::{Programs, output};
 use super::settings::Settings;
 
@@ -118,7 +118,7 @@ fn remove_overrides(settings: &Settings) -> Result<()> {
         !OTHERS_ENFORCED.contains(&name) && ENFORCED.iter().all(|(enforced, _)| *enforced != name)
     };
     let kept: String = text.split_inclusive('\n').filter(is_kept).collect();
-    if kept == text { Ok(()) } else { data::write_durably(&path, &kept) }
+    if kept == text { Ok(()) } else { data_directory::write_durably(&path, &kept) }
 }
 
 /// In the data directory, as Red Hat and `initdb` have it, or where Debian keeps it.
@@ -177,8 +177,8 @@ pub(super) fn prepare_start(settings: &Settings, programs: &Programs) -> Result<
     let control: String = output(programs.command("pg_controldata").arg(&settings.data))?;
     let mut raised: Vec<String> = Vec::new();
     for (name, label) in LIMITS {
-        let needed: Option<u32> =
-            data::control_field(&control, &format!("{label} setting")).and_then(|text| text.parse().ok());
+        let needed: Option<u32> = data_directory::control_field(&control, &format!("{label} setting"))
+            .and_then(|text| text.parse().ok());
         if let Some(needed) = needed.filter(|needed| *needed > 0)
             && configured(name)?.parse::<u32>()? < needed
         {
@@ -204,6 +204,6 @@ pub(super) fn add_access_rules(settings: &Settings) -> Result<bool> {
     if text.contains(&rules) {
         return Ok(false);
     }
-    data::write_durably(file, &format!("{rules}\n{text}"))?;
+    data_directory::write_durably(file, &format!("{rules}\n{text}"))?;
     Ok(true)
 }

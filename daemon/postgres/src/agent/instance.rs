@@ -20,7 +20,7 @@ use super::keeper::{self, Job, KeeperState};
 use super::postmaster::{self, within};
 use super::session::Session;
 use super::settings::{Settings, meta};
-use super::{data, slots, status};
+use super::{data_directory, slots, status};
 
 const RELOAD_PATIENCE: Duration = Duration::from_secs(2);
 /// A primary restarts by itself after the crash of a backend. If that takes longer, a replica is faster.
@@ -150,7 +150,7 @@ impl<'a> Instance<'a> {
         if keeper::state(self.settings).activity.is_some() {
             return self.cluster.publish(NodeAttribute::Data, None);
         }
-        let report: String = data::report(self.data_facts());
+        let report: String = data_directory::report(self.data_facts());
         self.cluster.publish(NodeAttribute::Data, Some(&report))
     }
 
@@ -240,7 +240,7 @@ impl<'a> Instance<'a> {
     }
 
     fn data_facts(&mut self) -> DataFacts {
-        data::inspect(self.settings)
+        data_directory::inspect(self.settings)
             .inspect_err(|error| self.error = Some(format!("{error:#}")))
             .unwrap_or(DataFacts::Unreadable)
     }

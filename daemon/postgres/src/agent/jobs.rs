@@ -14,7 +14,7 @@ use super::accounts::PeerLogin;
 use super::programs::{Programs, last_error, output};
 use super::session::Session;
 use super::settings::Settings;
-use super::{configuration, data, postmaster};
+use super::{configuration, data_directory, postmaster};
 
 /// Only a replica that was shut down cleanly can be rewound.
 const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(600);
@@ -37,7 +37,7 @@ pub(super) fn log_length(settings: &Settings) -> u64 {
 
 /// Starts the server as a replica. Only the cluster promotes it.
 pub(super) fn launch(settings: &Settings) -> Result<Child> {
-    let programs: Programs = Programs::find(settings, data::version(settings))?;
+    let programs: Programs = Programs::find(settings, data_directory::version(settings))?;
     let arguments: Vec<String> = configuration::prepare_start(settings, &programs)?;
     File::create(settings.data.join("standby.signal"))
         .with_context(|| format!("cannot write to {}", settings.data.display()))?;
@@ -56,16 +56,20 @@ pub(super) fn explain_exit(settings: &Settings, log_from: u64) -> String {
         return format!("the server has ended; see {}", settings.log().display());
     };
     if DEAD_ENDS.iter().any(|words| line.contains(words))
-        && let Ok(DataFacts::Copy(copy)) = data::inspect(settings)
+        && let Ok(DataFacts::Copy(copy)) = data_directory::inspect(settings)
     {
-        let _ = data::mark_broken(settings, copy.system_id);
+        let _ = data_directory::mark_broken(settings, copy.system_id);
     }
     format!("the server has ended: {line}")
 }
 
 /// Clients on the floating IP's network may log in with a password.
 pub(super) fn create(settings: &Settings) -> Result<()> {
-    ensure!(data::inspect(settings)? == DataFacts::Empty, "{} is no longer empty", settings.data.display());
+    ensure!(
+        data_directory::inspect(settings)? == DataFacts::Empty,
+        "{} is no longer empty",
+        settings.data.display()
+    );
     let mut initdb: Command = Programs::find(settings, None)?.command("initdb");
     initdb.args([
         "--auth-local=peer",
@@ -74,7 +78,7 @@ pub(super) fn create(settings: &Settings) -> Result<()> {
         "--encoding=UTF8",
         "--pgdata",
     ]);
-    data::fill(settings, |directory| {
+    data_directory::fill(settings, |directory| {
         output(initdb.arg(directory)).context("initdb has failed")?;
         let mut rules: File = OpenOptions::new().append(true).open(directory.join("pg_hba.conf"))?;
         writeln!(
@@ -93,7 +97,7 @@ fn verified_source(settings: &Settings, source: &PeerLogin) -> Result<(Session, 
         session.row("SELECT system_identifier, pg_is_in_recovery() FROM pg_control_system()")?;
     ensure!(is_replica == "f", "the server at {} is no primary any more", source.host);
     let system_id: u64 = system_id.parse::<i64>()?.cast_unsigned();
-    let local: DataFacts = data::inspect(settings)?;
+    let local: DataFacts = data_directory::inspect(settings)?;
     ensure!(
         !matches!(local, DataFacts::Copy(copy) if copy.system_id != system_id),
         "{} has another database than the primary",
@@ -129,11 +133,11 @@ pub(super) fn copy(settings: &Settings, source: &PeerLogin, report: impl Fn(u8))
         &source.tool_conninfo(),
         "--pgdata",
     ]);
-    data::discard_partial(settings)?;
+    data_directory::discard_partial(settings)?;
     let place: &Path = if settings.data.exists() { &settings.data } else { &settings.state };
     require_room(place, bytes.parse::<u64>()? + WAL_ROOM_BYTES, "a copy of the database")?;
 
-    data::fill(settings, |directory| {
+    data_directory::fill(settings, |directory| {
         let mut child: Child =
             backup.arg(directory).stderr(Stdio::piped()).spawn().context("cannot run pg_basebackup")?;
         let mut messages: String = String::new();
@@ -174,7 +178,7 @@ pub(super) fn rewind(settings: &Settings, source: &PeerLogin) -> Result<()> {
     if is_outdated == "t" {
         session.execute("CHECKPOINT")?;
     }
-    let programs: Programs = Programs::find(settings, data::version(settings))?;
+    let programs: Programs = Programs::find(settings, data_directory::version(settings))?;
     let pg_rewind = |options: &[&str]| {
         let mut command: Command = programs.command("pg_rewind");
         command.args(options).args([
@@ -192,18 +196,18 @@ pub(super) fn rewind(settings: &Settings, source: &PeerLogin) -> Result<()> {
         Err(error) => {
             // The data is at fault only if the primary is not.
             session.execute("SELECT pg_current_wal_lsn()")?;
-            data::mark_broken(settings, system_id)?;
+            data_directory::mark_broken(settings, system_id)?;
             bail!("the data cannot be rewound: {error}");
         }
     };
     let position = |after: &str| {
         let found: Option<Lsn> =
-            trial.split_once(after).and_then(|(_, rest)| data::parse_lsn(rest.split(' ').next()?));
+            trial.split_once(after).and_then(|(_, rest)| data_directory::parse_lsn(rest.split(' ').next()?));
         found.with_context(|| format!("pg_rewind has not printed {after:?}"))
     };
     // The rewound server would wait for that WAL for ever.
     if !session.has_wal_from(position("last common checkpoint at ")?)? {
-        data::mark_broken(settings, system_id)?;
+        data_directory::mark_broken(settings, system_id)?;
         bail!(
             "the data cannot be rewound: the primary no longer has the WAL since their last common checkpoint"
         );
@@ -215,10 +219,10 @@ pub(super) fn rewind(settings: &Settings, source: &PeerLogin) -> Result<()> {
     fs::create_dir(&own_files)?;
     let entries = fs::read_dir(&settings.data)?.flatten().filter(|entry| !is_of_database(entry));
     copy_durably(entries.map(|entry| entry.path()).collect(), &own_files)?;
-    data::mark_broken(settings, system_id)?;
+    data_directory::mark_broken(settings, system_id)?;
     pg_rewind(&[]).context("pg_rewind has failed")?;
     copy_durably(fs::read_dir(&own_files)?.flatten().map(|entry| entry.path()).collect(), &settings.data)?;
-    data::mark_sound(settings)
+    data_directory::mark_sound(settings)
 }
 
 /// Whether PostgreSQL itself maintains this entry of the data directory.
@@ -248,7 +252,7 @@ fn keep_wal(settings: &Settings, fork: Lsn) -> Result<PathBuf> {
     let mut segments: Vec<(PathBuf, u64)> = Vec::new();
     for entry in fs::read_dir(settings.data.join("pg_wal"))?.flatten() {
         let bytes: u64 = entry.metadata()?.len().max(1);
-        let Some(number) = data::segment_number(&entry.file_name().to_string_lossy(), bytes) else {
+        let Some(number) = data_directory::segment_number(&entry.file_name().to_string_lossy(), bytes) else {
             continue;
         };
         // A page's header has its position, from its eighth byte on.
@@ -263,7 +267,7 @@ fn keep_wal(settings: &Settings, fork: Lsn) -> Result<PathBuf> {
         segments.iter().map(|(_, bytes)| bytes).sum::<u64>() + WAL_ROOM_BYTES,
         "the rewind",
     )?;
-    let place: PathBuf = data::keeping_place(settings, "discarded-wal");
+    let place: PathBuf = data_directory::keeping_place(settings, "discarded-wal");
     fs::create_dir(&place)?;
     copy_durably(segments.into_iter().map(|(segment, _)| segment).collect(), &place)?;
     eprintln!(

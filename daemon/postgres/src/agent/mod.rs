@@ -3,7 +3,7 @@
 mod accounts;
 mod cluster;
 mod configuration;
-mod data;
+mod data_directory;
 mod instance;
 mod jobs;
 mod keeper;
@@ -70,7 +70,7 @@ fn act(action: &str, event: &str) -> OcfCode {
         Err(_) if action == "stop" => return OcfCode::Success,
         Err(error) if error.is::<settings::NoUser>() && action == "monitor" && meta("interval") == "0" => {
             if let Ok(mut cluster) = settings::resource_name().and_then(|name| Cluster::read(&name)) {
-                let _ = cluster.publish(NodeAttribute::Data, Some(&data::report(DataFacts::Empty)));
+                let _ = cluster.publish(NodeAttribute::Data, Some(&data_directory::report(DataFacts::Empty)));
             }
             return OcfCode::NotRunning;
         }
@@ -96,7 +96,7 @@ fn act(action: &str, event: &str) -> OcfCode {
 fn validate(settings: &Settings) -> Result<()> {
     privileges::assume(&settings.user)?;
     settings.own_address()?;
-    Programs::find(settings, data::version(settings)).map(drop)
+    Programs::find(settings, data_directory::version(settings)).map(drop)
 }
 
 fn on_instance(settings: &Settings, action: &str, event: &str) -> Result<OcfCode> {

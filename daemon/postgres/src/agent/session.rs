@@ -13,7 +13,7 @@ use ringbeat_postgres::{
 use super::accounts::PeerLogin;
 use super::cluster::Cluster;
 use super::configuration::{SOURCE, parse_standby_names};
-use super::data::{forks, segment_number};
+use super::data_directory::{forks, segment_number};
 use super::settings::Settings;
 
 /// The user's defaults for sessions must not apply. And the agent's own commits must not wait for a replica, which may need them to log in.
