@@ -280,6 +280,10 @@ pub enum Mutation {
     AttributesLate,
     /// An attribute that was withdrawn counts as never sent.
     WithdrawalTrusted,
+    /// A promotion goes on although its node lacked attributes that an earlier view has stored.
+    OutdatedAttributesTrusted,
+    /// A replica keeps the score that it gave itself before its node had those attributes.
+    OutdatedScoreKept,
     /// The agent of an instance that may have been replaced changes attributes.
     DoubtedAgentHeard,
     /// So does that of a node that is cut off.

@@ -36,6 +36,7 @@ const KNOWN_SEEDS: &[(&str, u64)] = &[
     ("stack::databases::hung_primary_awaited", 1130),
     ("stack::databases::last_instance_assumed", 20),
     ("stack::databases::lost_primary_shown", 131),
+    ("stack::databases::outdated_score_kept", 141),
     ("stack::databases::permanent_score_kept", 134),
     ("stack::defaults::address_leaves_its_service", 40),
     ("stack::defaults::blip_restarts_the_database", 40),

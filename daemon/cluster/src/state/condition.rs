@@ -1,12 +1,16 @@
 //! What an administrator's decisions depend on.
 
-use super::{Replica, Standing, StoreRole};
+use ringbeat_common::view::View;
+
+use super::{Place, Replica, Standing, StoreRole};
 
 /// The condition of this node's configuration store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreCondition {
     /// Whether changes can be committed.
     pub standing: Standing,
+    /// Of a settled view: that view, and the version with which it began. No earlier view has committed a later one.
+    pub inherited: Option<(View, Place)>,
     /// What it may do without the other nodes.
     pub role: StoreRole,
     /// It has had this cluster's configuration.
@@ -23,6 +27,7 @@ impl Default for StoreCondition {
     fn default() -> Self {
         Self {
             standing: Standing::Apart,
+            inherited: None,
             role: StoreRole::default(),
             has_joined: false,
             is_empty: true,
@@ -37,6 +42,7 @@ impl Replica {
     pub fn condition(&self) -> StoreCondition {
         StoreCondition {
             standing: self.standing(),
+            inherited: self.stay.is_settled().then_some((self.stay.view, self.stay.taken_over)),
             role: self.role(),
             has_joined: self.record.lineage != 0,
             is_empty: self.record.history.head().is_none(),

@@ -80,7 +80,8 @@ impl Member<'_> {
             // Its agent has read the status before the node missed a view. A start rests on no earlier state of the instance.
             act.task != Task::Start && act.view < self.executor.rejoined_in()
         };
-        if is_outdated || record.is_active() && keeps_gate_shut(self, &act.key, record) {
+        let is_misrated: bool = act.task == Task::Promote && self.executor.has_outdated_score(&act.key);
+        if is_outdated || is_misrated || record.is_active() && keeps_gate_shut(self, &act.key, record) {
             InstanceState::InDoubt
         } else {
             InstanceState::Current

@@ -117,6 +117,8 @@ pub enum Input {
     },
     /// This is the first daemon since the machine booted, so failed starts are tried again. To be told before [`Self::Recalled`].
     Booted,
+    /// An earlier view has changed this node's permanent attributes, and the node has only now learnt of it.
+    AttributesMissed,
     /// What this node's disk says of [failures](Memory::failures) here, whether that is committed or not. To be told before the
     /// first view: this life begins with them.
     Recalled {

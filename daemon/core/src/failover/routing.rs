@@ -108,6 +108,7 @@ impl Failover {
             Input::Signal(change) => ExecutorInput::Signal(change),
             Input::Ban { instance } => ExecutorInput::Ban { instance },
             Input::Booted => ExecutorInput::Booted,
+            Input::AttributesMissed => ExecutorInput::AttributesMissed,
             Input::Left { key, is_gated, definition, is_unfinished } => {
                 ExecutorInput::Left { key, is_gated, definition, is_unfinished }
             }

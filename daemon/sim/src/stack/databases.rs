@@ -132,6 +132,30 @@ fn stalled_paf(number: u64) -> Seed {
     seed
 }
 
+/// The primary goes on without its replica, and crashes. The replica returns to a witness whose disk does not answer for a while,
+/// so it learns late that it was dropped.
+pub(super) fn with_outdated_replica(mut seed: Seed) -> Seed {
+    (seed.plan.nodes, seed.plan.votes, seed.story.witness) = (3, vec![1; 3], Some(2));
+    (seed.plan.faults, seed.story.agents.hangs) = (Vec::new(), 0);
+    (seed.story.deeds, seed.plan.trouble_ns) = (Vec::new(), 24_000 * MS);
+    let failing_ms: u64 = seed.dice.within(1000, 9000);
+    let primary: u8 = (seed.dice.index(2)) as u8;
+    seed.with([
+        (FIRST_MS, 6000, Fault::Parted(2 >> primary)),
+        (FIRST_MS + 5000, failing_ms, Fault::StoreFails(2)),
+        (FIRST_MS + 5500, 13_000, Fault::Crash(primary)),
+    ])
+}
+
+fn outdated_pgsql(number: u64) -> Seed {
+    with_outdated_replica(leased_pgsql(number))
+}
+
+#[test]
+fn a_replica_with_outdated_attributes_is_not_promoted() {
+    holds(50, outdated_pgsql);
+}
+
 #[test]
 fn no_election_begins_while_the_former_primary_commits() {
     holds(100, stalled_paf);
@@ -149,6 +173,8 @@ fn rare_histories_keep_their_promises() {
     for number in [102_023, 102_241, 102_850] {
         assert_eq!(history(&seed(number), Mutation::None, &mut Tally::default()).0, [], "seed {number}");
     }
+    // The replica has its score when it learns that it was dropped, and its promotion has yet to begin.
+    assert_eq!(history(&outdated_pgsql(141), Mutation::None, &mut Tally::default()).0, []);
 }
 
 /// The judges must not pass because nothing was written, or nothing was promoted.
@@ -191,6 +217,7 @@ fn one_of_two_nodes_serves_alone_with_availability_first() {
 }
 
 caught! {
+    outdated_score_kept: acknowledged by OutdatedScoreKept in outdated_pgsql;
     attributes_late: acknowledged by AttributesLate in fenced_pgsql;
     cut_off_agent_heard: acknowledged by CutOffAgentHeard in leased_pgsql;
     doubted_agent_heard: acknowledged by DoubtedAgentHeard in leased_pgsql;

@@ -71,7 +71,17 @@ fn an_interrupted_handover_loses_no_write() {
     holds(100, interrupted_handover);
 }
 
+fn outdated_replica(number: u64) -> Seed {
+    databases::with_outdated_replica(seed(number))
+}
+
+#[test]
+fn a_replica_with_an_outdated_record_is_not_promoted() {
+    holds(50, outdated_replica);
+}
+
 caught! {
+    outdated_attributes_trusted: acknowledged by OutdatedAttributesTrusted in outdated_replica;
     withdrawal_trusted: acknowledged by WithdrawalTrusted in interrupted_handover;
 }
 

@@ -100,6 +100,7 @@ pub(crate) enum ExecutorInput<'a> {
     TakenOver(Vec<PreparedStart>),
 
     Booted,
+    AttributesMissed,
     /// The previous daemon of this boot did not shut down.
     WasActive,
     Recalled(ByResource),

@@ -64,7 +64,7 @@ pub(super) struct Executor {
     replaced: BTreeSet<Key>,
     /// The last view that began with the gate shut.
     rejoined_in: View,
-    /// Instances without a known role whose score is older than that view.
+    /// Instances whose score is older than that view or than this node's attributes, until they are checked.
     outdated_scores: BTreeSet<Key>,
     /// That is logged once in each view.
     has_dropped_attribute: bool,
@@ -157,6 +157,7 @@ impl Executor {
             ExecutorInput::TakenOver(starts) => self.taken_over(starts, context),
 
             ExecutorInput::Booted => self.own.has_booted = true,
+            ExecutorInput::AttributesMissed => self.renew_scores(),
             ExecutorInput::WasActive => {
                 // A crashed daemon may have left resources for which `no_quorum_policy = "suicide"` is due.
                 self.own.traits.had_quorum |=

@@ -10,7 +10,7 @@ use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
 
 use super::Executor;
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Ended, Key};
+use crate::failover::message::{Ended, Key, Record, Update};
 use crate::mutation::Mutation;
 
 impl Executor {
@@ -36,6 +36,27 @@ impl Executor {
                 self.own.renew_checks(&key, had_score, &mut self.outputs);
             }
         }
+    }
+
+    /// This node has learnt late that its permanent attributes have changed, so its replicas rate themselves again.
+    pub(super) fn renew_scores(&mut self) {
+        let replicas = self.own.records.iter().filter(|(_, record)| record.role == Role::Unpromoted);
+        let replicas: Vec<Key> = replicas.map(|(key, _)| key.clone()).collect();
+        for key in replicas {
+            let had_score: bool = !self.has_start_score(&key) && self.own.has_favourable_score(&key);
+            if had_score {
+                self.retract_score(&key);
+                self.outdated_scores.insert(key.clone());
+            }
+            self.own.renew_checks(&key, had_score, &mut self.outputs);
+            let record: Option<Record> = self.own.records.get(&key).cloned();
+            self.tell_news(record.map(|record| Update { key, record, ended: None, reason: String::new() }));
+        }
+    }
+
+    /// Whether the score for which an instance may have been chosen no longer counts.
+    pub(crate) fn has_outdated_score(&self, key: &Key) -> bool {
+        self.outdated_scores.contains(key)
     }
 
     /// An instance's score is about to be set or deleted. `is_set_locally`: an agent on this node sets it.

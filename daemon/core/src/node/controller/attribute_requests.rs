@@ -4,13 +4,14 @@
 //! members have the change. If they cannot get it, the tool does not return: the agent's run is ended, as a fencing would end it.
 //! A failing tool would not do, because agents ignore its exit code or retry without end.
 
+use ringbeat_cluster::state::Place;
 use ringbeat_common::view::View;
-use ringbeat_policy::desired::Role;
+use ringbeat_policy::desired::{Notes, Role};
 use ringbeat_policy::plan::Task;
 
 use super::attributes::AttributeScope;
 use super::{Controller, Output};
-use crate::failover::{Act, Ended, InstanceState};
+use crate::failover::{Act, Ended, Input, InstanceState, Version};
 use crate::mutation::Mutation;
 
 /// The longest wait for a change that need not be confirmed, in ns. Clients of the control socket wait no longer either.
@@ -52,6 +53,8 @@ pub enum AttributeRefusal {
     InDoubt,
     #[error("the members could not store an attribute that the agent set; run `ringbeat doctor`")]
     Unconfirmed,
+    #[error("the promotion began before this node had the cluster's latest attributes")]
+    Outdated,
     #[error("the action was cancelled")]
     Cancelled,
 }
@@ -71,6 +74,8 @@ pub(super) struct AttributeRequests {
     pending: Vec<PendingRequest>,
     /// Changes that take effect only if the probe with this id finds a replica.
     deferred: Vec<(u64, AttributeChange)>,
+    /// The promotions that ran when this node learnt of attributes from an earlier view.
+    outdated: Vec<u64>,
     /// The action whose refusal was logged last. A monitor meets the same one at each interval.
     logged: Option<u64>,
 }
@@ -92,6 +97,8 @@ struct Situation {
     is_confirmed: bool,
     /// The request has waited for as long as it may, or no majority can store it now.
     is_overdue: bool,
+    /// The run may have read attributes that the cluster had replaced.
+    is_outdated: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +127,9 @@ impl Situation {
         match self.state {
             InstanceState::InDoubt if self.is_local && matches!(self.task, Some(Task::Probe)) => {
                 Decision::Defer
+            }
+            InstanceState::Current | InstanceState::Undecided | InstanceState::CutOff if self.is_outdated => {
+                Decision::Refuse(AttributeRefusal::Outdated)
             }
             _ if self.is_confirmed => Decision::Discard,
             InstanceState::InDoubt if self.is_local || is_stopping => Decision::Discard,
@@ -172,6 +182,33 @@ impl Controller {
                 self.set_attribute(change);
             }
         }
+    }
+
+    /// A version with these notes is committed, and the ledger has yet to take it. If it has attributes that this node has missed,
+    /// nothing that agents have concluded from the former ones may lead to a promotion.
+    pub(super) fn review_attributes(&mut self, notes: &Notes) {
+        if self.has_latest_attributes() {
+            return;
+        }
+        let expected: Option<Notes> = self.ledger.expected(notes);
+        if expected.as_ref().is_none_or(|it| it.cluster != notes.cluster || it.nodes != notes.nodes) {
+            let promotions = self.actions.running.iter().filter(|(_, it)| it.act.task == Task::Promote);
+            self.attribute_requests.outdated = promotions.map(|(id, _)| *id).collect();
+        }
+        let own: String = self.nodes.own_name();
+        if expected.is_some_and(|it| it.nodes.get(&own) != notes.nodes.get(&own))
+            && self.mutation != Mutation::OutdatedScoreKept
+        {
+            self.give(Input::AttributesMissed);
+        }
+    }
+
+    /// Whether the ledger has all that earlier views have committed. It learns of the rest only once the members' disks have
+    /// answered, and no failover waits for that.
+    fn has_latest_attributes(&self) -> bool {
+        let own: Option<Place> = self.ledger.version().map(|Version { view, index }| Place { view, index });
+        self.mutation == Mutation::OutdatedAttributesTrusted
+            || self.store.inherited.is_some_and(|(view, version)| view == self.view && own >= Some(version))
     }
 
     /// An action begins. If it promotes the only primary, the permanent scores of absent nodes date from the former primary.
@@ -257,12 +294,19 @@ impl Controller {
         let may_be_confirmed: bool =
             if is_local { pending.sent_in.is_some() } else { is_permanent || is_member };
         let is_hopeless: bool = is_permanent && is_member && self.ledger.is_blocked();
+        // A promotion's stored attributes are the point at which it finds out whether it has read the latest ones.
+        let needs_latest: bool = is_permanent
+            && state != InstanceState::Unchecked
+            && act.is_some_and(|act| act.task == Task::Promote);
+        let is_comparable: bool = may_be_confirmed && (!needs_latest || self.has_latest_attributes());
         Situation {
             state,
             task: act.map(|act| act.task),
             is_local,
-            is_confirmed: may_be_confirmed && self.has_attribute(change, pending.sent_in == Some(self.view)),
+            is_confirmed: is_comparable && self.has_attribute(change, pending.sent_in == Some(self.view)),
             is_overdue: pending.until_ns.is_none() || is_hopeless,
+            is_outdated: needs_latest
+                && action.is_some_and(|id| self.attribute_requests.outdated.contains(&id)),
         }
         .decide()
     }
@@ -296,6 +340,7 @@ mod tests {
                     is_local,
                     is_confirmed: false,
                     is_overdue,
+                    is_outdated: false,
                 })
             })
         })

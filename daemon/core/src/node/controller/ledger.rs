@@ -147,6 +147,17 @@ impl Ledger {
             && self.committed.as_ref().is_some_and(|(_, desired)| desired.notes.find(node, name) == value)
     }
 
+    /// The committed notes, with those of this node's changes that `next` has.
+    pub(super) fn expected(&self, next: &Notes) -> Option<Notes> {
+        let mut expected: Notes = self.committed.as_ref()?.1.notes.clone();
+        for ((node, name), value) in &self.attributes {
+            if next.find(node.as_deref(), name) == value.as_deref() {
+                expected.note(node.as_deref(), name, value.as_deref());
+            }
+        }
+        Some(expected)
+    }
+
     /// Trusts the committed values, whatever has been proposed.
     pub(super) fn forget_proposed(&mut self) {
         self.proposed.clear();

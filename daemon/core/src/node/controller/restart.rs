@@ -119,6 +119,7 @@ impl Controller {
 
     pub(super) fn commit(&mut self, version: Version, desired: &Arc<Desired>) {
         self.startup = StartupWaits::default();
+        self.review_attributes(&desired.notes);
         self.ledger.commit(version, desired);
         self.save_active(!self.is_leaving());
     }
