@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use zbus::connection::{Builder, Connection};
 use zbus::wire::DynamicType;
-use zbus::{OwnedObjectPath, OwnedVariant};
+use zbus::{DBusError as _, OwnedObjectPath, OwnedVariant};
 
 use super::Refusal;
 use super::shutdown_order::{DROP_IN_NAME, ShutdownOrder};
@@ -445,27 +445,31 @@ impl Systemd {
         question: &(impl serde::Serialize + DynamicType),
     ) -> zbus::Result<A>
     where
-        A: for<'a> serde::Deserialize<'a> + zbus::zvariant::Type,
+        A: for<'a> serde::Deserialize<'a> + zbus::wire::Type,
     {
         let answer = self.0.call_method(Some(NAME), path, Some(interface), method, question).await?;
         answer.body().deserialize()
     }
 }
 
+/// The name of an error that came as a reply.
+fn name_of(error: &zbus::Error) -> Option<String> {
+    match error {
+        zbus::Error::MethodError(name, ..) => Some(name.to_string()),
+        zbus::Error::FDO(error) => Some(error.name().to_string()),
+        _ => None,
+    }
+}
+
 fn is_called(error: &zbus::Error, name: &str) -> bool {
-    matches!(error, zbus::Error::MethodError(other, ..) if other.as_str() == name)
+    name_of(error).is_some_and(|other| other == name)
 }
 
 /// It was not systemd that has answered, or nobody has.
 fn is_unanswered(error: &zbus::Error) -> bool {
-    match error {
-        zbus::Error::MethodError(name, ..) => {
-            let name = name.as_str().strip_prefix("org.freedesktop.DBus.Error.");
-            name.is_some_and(|name| UNANSWERED.iter().any(|begin| name.starts_with(begin)))
-        }
-        zbus::Error::InputOutput(_) => true,
-        _ => false,
-    }
+    let Some(name) = name_of(error) else { return matches!(error, zbus::Error::InputOutput(_)) };
+    let name = name.strip_prefix("org.freedesktop.DBus.Error.");
+    name.is_some_and(|name| UNANSWERED.iter().any(|begin| name.starts_with(begin)))
 }
 
 fn refusal(error: zbus::Error) -> Refusal {
