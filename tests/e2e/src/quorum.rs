@@ -299,7 +299,10 @@ fn device(ctx: &mut Ctx) -> Result<()> {
     for (chosen, other) in [("n1", "n2"), ("n2", "n1")] {
         wait(&format!("{chosen} alone is quorate"), || {
             chooses(chosen)?;
-            Ok(said(&lab, chosen)?.quorate && !said(&lab, other)?.quorate)
+            // Until it notices the partition, it is quorate with the other node.
+            let report = said(&lab, chosen)?;
+            let is_alone = report.view.is_some_and(|view| view.members == [chosen]);
+            Ok(is_alone && report.quorate && !said(&lab, other)?.quorate)
         })?;
         ensure!(said(&lab, chosen)?.takeover == TakeoverRule::Fenced, "{:?}", said(&lab, chosen)?);
         watch.nobody_serves(&lab)?;
