@@ -30,7 +30,7 @@ exemptions! {
     NoFencing: "No fencing",
     /// One of two nodes cannot know that its peer has not gone on alone.
     NotCurrent: "One of two nodes",
-    /// A disk hangs or returns errors, and a daemon has started or the voters have changed since.
+    /// A disk hangs or returns errors, and a daemon has started, the voters have changed or a database needs a promotion since.
     FailedDisk: "Failed disk",
     /// The stores that are left cannot prove that they have every change.
     LostStore: "Lost state",

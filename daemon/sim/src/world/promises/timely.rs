@@ -225,7 +225,9 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
             || Exemption::UnmanagedMember.excuses(has_unmanaged_rival(world, desired, resource))
             || Exemption::FailedResource.excuses(members & eligible & !banned == 0)
             || lacks_state(world, members, eligible & !banned)
-            || Exemption::NoCandidate.excuses(world.lacks_database_candidate(members & eligible & !banned))
+            || Exemption::FailedDisk.excuses(cannot_store_promotion(world, members))
+            || Exemption::NoCandidate
+                .excuses(world.lacks_database_candidate(members & eligible & !banned & !world.starved()))
             || Exemption::NoFencing.excuses(awaits_fencing(
                 world,
                 members,
@@ -270,6 +272,12 @@ pub(super) fn lacks_state(world: &World, members: u64, eligible: u64) -> bool {
         || Exemption::LostStore
             .excuses(voting != members && !world.plan.has_quorum(voting) && voting & survivors == 0)
         || Exemption::Recovery.excuses(world.facts.has_recovered && survivors & !members != 0)
+}
+
+/// A database's agent stores its promotion, and that needs the disks of a majority.
+fn cannot_store_promotion(world: &World, members: u64) -> bool {
+    let failed: u64 = members & world.slots(|slot| world.has_failed_disk(slot));
+    world.upper.database.is_some() && failed != 0 && !world.plan.has_quorum(members & !failed)
 }
 
 fn has_blocked_ring(world: &World, members: u64) -> bool {
