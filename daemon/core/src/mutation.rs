@@ -288,7 +288,7 @@ pub enum Mutation {
     DoubtedAgentHeard,
     /// So does that of a node that is cut off.
     CutOffAgentHeard,
-    /// A replica keeps its transient score although its node has missed a view.
+    /// A replica keeps its transient score although its node has missed a view, and the attributes that it has missed too.
     AbsentScoreKept,
     /// An absent node keeps its permanent score after a promotion under the lease.
     PermanentScoreKept,

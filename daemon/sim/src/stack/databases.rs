@@ -111,6 +111,12 @@ fn leased_paf(number: u64) -> Seed {
     seed(4 * number + 1)
 }
 
+fn hanging_paf(number: u64) -> Seed {
+    let mut seed: Seed = leased_paf(number);
+    seed.story.agents.hangs = 60;
+    seed
+}
+
 /// Nothing but the scores keeps the primary where it is.
 fn unsticky_paf(number: u64) -> Seed {
     leased_paf(number).edit(0, Desired::set_pacemaker_defaults)
@@ -226,5 +232,5 @@ caught! {
     permanent_score_kept: needless_stop by PermanentScoreKept in unsticky_paf;
     lost_primary_shown: service by LostPrimaryShown in leased_pgsql;
     last_instance_assumed: last_instance by LastInstanceAssumed in leased_pgsql;
-    hung_primary_awaited: service by HungPrimaryAwaited in leased_paf;
+    hung_primary_awaited: progress by HungPrimaryAwaited in hanging_paf;
 }

@@ -207,7 +207,7 @@ impl Controller {
     /// answered, and no failover waits for that.
     fn has_latest_attributes(&self) -> bool {
         let own: Option<Place> = self.ledger.version().map(|Version { view, index }| Place { view, index });
-        self.mutation == Mutation::OutdatedAttributesTrusted
+        matches!(self.mutation, Mutation::OutdatedAttributesTrusted | Mutation::AbsentScoreKept)
             || self.store.inherited.is_some_and(|(view, version)| view == self.view && own >= Some(version))
     }
 
