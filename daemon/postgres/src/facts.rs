@@ -157,7 +157,9 @@ pub struct PrimaryFacts {
 pub struct StreamFacts {
     /// It has caught up once.
     pub is_streaming: bool,
-    /// It has this much on disk.
+    /// It has been sent this much.
+    pub sent: Lsn,
+    /// It has this much on disk, by its own report and on its own timeline.
     pub flushed: Lsn,
     /// It has applied this much.
     pub replayed: Lsn,

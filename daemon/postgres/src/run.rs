@@ -67,6 +67,8 @@ pub enum Mutation {
     ListBeforeStore,
     /// A holder is dropped before another has its writes.
     DroppedEarly,
+    /// A replica counts as on the primary's timeline by its own position alone.
+    DivergedListed,
 }
 
 /// What one action has learnt and done so far.

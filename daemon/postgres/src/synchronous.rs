@@ -2,7 +2,7 @@
 
 use crate::{
     Action, Durability, Facts, Lsn, Mutation, NodeId, NodeSet, PrimaryFacts, PrimaryRecord, Run, Score,
-    ServerState, Step,
+    ServerState, Step, StreamFacts,
 };
 
 /// Commits wait this long for a listed replica whose instance runs, before the primary goes on alone.
@@ -67,7 +67,7 @@ impl Run {
         let mark: Lsn = *self.mark.get_or_insert(primary.position);
         let streams = || in_force.iter().map(|node| primary.streams.get(node).copied().unwrap_or_default());
         // Positions can be compared only on one timeline, and the next primary must know of this one.
-        if streams().all(|stream| stream.replayed > primary.fork)
+        if streams().all(|stream| self.is_on_timeline(primary, stream))
             && streams().any(|stream| stream.flushed >= mark)
         {
             return store(needed);
@@ -75,10 +75,17 @@ impl Run {
         wait_until(HANDOVER_MS)
     }
 
+    /// A replica that has diverged streams too, for moments, and reports positions of its former timeline. PostgreSQL would take
+    /// those for acknowledgements. But it sends that replica nothing beyond the fork.
+    fn is_on_timeline(&self, primary: &PrimaryFacts, stream: StreamFacts) -> bool {
+        stream.replayed > primary.fork
+            && (stream.sent > primary.fork || self.mutation == Mutation::DivergedListed)
+    }
+
     /// The replicas that may be listed, by their streams.
     fn connected(&self, primary: &PrimaryFacts) -> NodeSet {
         let streams = primary.streams.iter().filter(|(node, stream)| {
-            let is_current: bool = stream.is_streaming && stream.replayed > primary.fork;
+            let is_current: bool = stream.is_streaming && self.is_on_timeline(primary, **stream);
             match self.durability {
                 Durability::Synchronous => is_current || primary.synchronous.contains(node),
                 Durability::Asynchronous { max_lag } => {

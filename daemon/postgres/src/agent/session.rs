@@ -36,7 +36,8 @@ const PRIMARY_QUERY: &str = "SELECT current_setting('synchronous_standby_names')
     clock_timestamp() - pg_conf_load_time() > '100 ms'
         AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')),
     pg_current_wal_flush_lsn() - '0/0'";
-const STREAMS_QUERY: &str = "SELECT a.application_name, w.state, w.flush_lsn - '0/0', w.replay_lsn - '0/0'
+const STREAMS_QUERY: &str =
+    "SELECT a.application_name, w.state, w.sent_lsn - '0/0', w.flush_lsn - '0/0', w.replay_lsn - '0/0'
     FROM pg_stat_get_wal_senders() w JOIN pg_stat_get_activity(NULL) a USING (pid) WHERE w.replay_lsn IS NOT NULL";
 
 pub(super) struct Session {
@@ -122,9 +123,10 @@ impl Session {
         let history: String =
             fs::read_to_string(settings.data.join(format!("pg_wal/{}.history", &file[..8])))
                 .unwrap_or_default();
-        let stream = |[name, state, flushed, replayed]: [String; 4]| {
+        let stream = |[name, state, sent, flushed, replayed]: [String; 5]| {
             let stream = StreamFacts {
                 is_streaming: state == "streaming",
+                sent: sent.parse().ok()?,
                 flushed: flushed.parse().ok()?,
                 replayed: replayed.parse().ok()?,
             };

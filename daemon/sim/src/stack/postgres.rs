@@ -126,5 +126,6 @@ loses_a_write! {
     absent_holder_ignored: AbsentHolderIgnored in lagging_successor;
     no_catch_up: NoCatchUp in lagging_successor;
     list_before_store: ListBeforeStore in mutated;
+    diverged_listed: DivergedListed in mutated;
     dropped_early: DroppedEarly in lagging_successor;
 }

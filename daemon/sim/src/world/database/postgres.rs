@@ -41,6 +41,8 @@ pub(super) struct PostgresServer {
     /// The node from which it has last got WAL, and when.
     received: Option<(u8, u64)>,
     synchronous: NodeSet,
+    /// The replicas whose last stream was on a former timeline.
+    diverged: NodeSet,
     /// The length of its log before its promotion.
     fork: usize,
     /// With the time at which it ends.
@@ -109,7 +111,16 @@ impl World {
             return;
         };
         let (sender, (timeline, length)) = (self.postgres(source), replica.log.position());
-        if !sender.is_running || !sender.log.has(timeline, length) || !self.are_connected(slot, source) {
+        if !sender.is_running || !self.are_connected(slot, source) {
+            return;
+        }
+        if !sender.log.has(timeline, length) {
+            // It gets nothing, but reports its own position as any replica does.
+            if sender.timeline.is_some() {
+                let stream = Stream { confirmed: length, heard_ns: self.now_ns };
+                self.server(source).streams.insert(slot, stream);
+                self.server(source).postgres.diverged.insert(slot);
+            }
             return;
         }
         let writes: Vec<u32> = sender.log.0[length..].to_vec();
@@ -118,6 +129,7 @@ impl World {
             self.server(source)
                 .streams
                 .insert(slot, Stream { confirmed: length + writes.len(), heard_ns: now_ns });
+            self.server(source).postgres.diverged.remove(&slot);
             self.server(slot).log.0.extend(writes);
             self.server(slot).postgres.received = Some((source, now_ns));
         }
@@ -316,7 +328,9 @@ impl World {
             _ => {
                 let stream = |(node, stream): (&u8, &Stream)| {
                     let flushed: u64 = stream.confirmed as u64;
-                    (*node, StreamFacts { is_streaming: true, flushed, replayed: flushed })
+                    let sent: u64 =
+                        if postgres.diverged.contains(node) { postgres.fork as u64 } else { flushed };
+                    (*node, StreamFacts { is_streaming: true, sent, flushed, replayed: flushed })
                 };
                 ServerFacts::Primary(PrimaryFacts {
                     synchronous: postgres.synchronous.clone(),
