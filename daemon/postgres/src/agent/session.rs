@@ -23,14 +23,17 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `pg_last_wal_receive_lsn` has a value only once the server has replayed all WAL on its disk, and has asked for more. Without a
 /// source it never asks, and the wait of its startup process shows the end instead. The receiver is read before the position.
+///
+/// A replica that has diverged streams the end of its timeline again and again. It has replayed more than its sender offers.
 const REPLICA_QUERY: &str =
-    "SELECT pg_is_in_recovery(), current_setting('ringbeat.source', true), r.status, r.sender_host,
+    "SELECT pg_is_in_recovery(), current_setting('ringbeat.source', true),
+    CASE WHEN r.latest_end_lsn < replayed THEN 'diverged' ELSE r.status END, r.sender_host,
     (SELECT min(pid) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'walreceiver'),
     CASE WHEN pg_last_wal_receive_lsn() IS NOT NULL
         OR EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'RecoveryRetrieveRetryInterval')
     THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0' END,
     greatest(r.latest_end_lsn - pg_last_wal_replay_lsn(), 0)
-    FROM (SELECT) one LEFT JOIN pg_stat_get_wal_receiver() r ON true";
+    FROM (SELECT pg_last_wal_replay_lsn() AS replayed) earlier LEFT JOIN pg_stat_get_wal_receiver() r ON true";
 /// Commits begin to wait only when the checkpointer has read the list. It does so at once if it sleeps, and otherwise before it sleeps again.
 const PRIMARY_QUERY: &str = "SELECT current_setting('synchronous_standby_names'), pg_walfile_name(pg_current_wal_flush_lsn() + 1),
     clock_timestamp() - pg_conf_load_time() > '100 ms'
