@@ -30,6 +30,8 @@ pub struct Facts {
     pub cluster: ClusterFacts,
     /// The local server.
     pub server: ServerFacts,
+    /// The file system of its data has no room.
+    pub is_disk_full: bool,
     /// Since the run began.
     pub elapsed_ms: u64,
 }
@@ -45,6 +47,8 @@ pub struct ClusterFacts {
     pub running: NodeSet,
     /// The members with a promoted instance.
     pub promoted: NodeSet,
+    /// The members whose instance has the score of a successor.
+    pub ready: NodeSet,
     /// Each node that can run resources, with what it has reported of its data directory.
     pub data: BTreeMap<NodeId, Option<DataFacts>>,
     /// The administrator wants this node's data to be the database, whatever the others have.

@@ -115,7 +115,7 @@ impl Run {
     pub fn next(&mut self, mut facts: Facts) -> Step {
         // The daemon's copy of the record can lag behind.
         facts.cluster.record = self.stored.clone().or(facts.cluster.record);
-        let step: Step = match (&self.action, &facts.server) {
+        let mut step: Step = match (&self.action, &facts.server) {
             (_, ServerFacts::Primary(_))
                 if facts.cluster.record.as_ref().is_none_or(|it| it.primary != facts.cluster.own) =>
             {
@@ -130,7 +130,10 @@ impl Run {
             (Action::Prepare(candidate), _) => self.prepare(&facts, *candidate),
             (Action::Tend | Action::Start | Action::Release(_), _) => self.tend_replica(&facts),
         };
-        match &step {
+        match &mut step {
+            Step::Done(standing) if facts.is_disk_full => {
+                standing.score = standing.score.without_room(&facts.cluster)
+            }
             Step::Store(record) => self.stored = Some(record.clone()),
             Step::SetSynchronous(list) => (self.synchronous, self.mark) = (Some(list.clone()), None),
             Step::Launch(_) | Step::Create | Step::Copy(_) | Step::Rewind(_) => self.has_begun_job = true,

@@ -1,6 +1,6 @@
 //! What an instance reports to the cluster: whether it may be promoted, and what its server does.
 
-use crate::{NodeId, NodeSet};
+use crate::{ClusterFacts, NodeId, NodeSet};
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,8 +14,10 @@ pub struct Standing {
 /// The claim to the promoted role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Score {
-    /// It may lack an acknowledged write.
+    /// It may lack an acknowledged write, or is a primary that gives way.
     Never,
+    /// It could be promoted, but has no room for writes.
+    FullDisk,
     /// It can get every acknowledged write from the other replicas.
     Successor,
     /// It has been the primary, so its promotion makes no rewind necessary.
@@ -29,9 +31,21 @@ impl Score {
     pub const fn text(self) -> &'static str {
         match self {
             Self::Never => "-INFINITY",
+            Self::FullDisk => "1",
             Self::Successor => "100",
             Self::LastPrimary => "200",
             Self::Primary => "1000",
+        }
+    }
+
+    /// The score of a server whose disk is full. A primary gives way only to a replica with room: if all disks are full, it must
+    /// stay up for readers and for the administrator.
+    pub(crate) fn without_room(self, cluster: &ClusterFacts) -> Self {
+        let is_successor = |node: &NodeId| cluster.record.as_ref().is_some_and(|it| it.is_successor(*node));
+        match self {
+            Self::Primary if cluster.ready.iter().any(is_successor) => Self::Never,
+            Self::Primary | Self::Never => self,
+            Self::FullDisk | Self::Successor | Self::LastPrimary => Self::FullDisk,
         }
     }
 }

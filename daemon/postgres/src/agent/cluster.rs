@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::IpAddr;
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_postgres::{ClusterFacts, NodeId, NodeSet, PrimaryRecord};
+use ringbeat_postgres::{ClusterFacts, NodeId, NodeSet, PrimaryRecord, Score};
 
 use super::data_directory;
 use super::privileges::as_root;
@@ -138,11 +138,13 @@ impl Cluster {
     pub(super) fn facts(&self) -> Result<ClusterFacts> {
         let report =
             |node: &NodeId| (*node, self.get(*node, NodeAttribute::Data).map(data_directory::from_report));
+        let is_ready = |node: &NodeId| self.get(*node, NodeAttribute::Score) == Some(Score::Successor.text());
         Ok(ClusterFacts {
             own: self.own,
             record: self.record()?,
             running: self.running.clone(),
             promoted: self.promoted.clone(),
+            ready: self.running.iter().copied().filter(is_ready).collect(),
             data: self.names.keys().map(report).collect(),
             is_forced: self.get(self.own, NodeAttribute::Force) == Some("true"),
         })

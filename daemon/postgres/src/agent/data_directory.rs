@@ -207,6 +207,12 @@ fn move_up(data: &Path) -> Result<()> {
     Ok(sync(data)?)
 }
 
+/// Whether there is less room than a WAL segment of the usual size needs.
+pub(super) fn is_disk_full(settings: &Settings) -> bool {
+    nix::sys::statvfs::statvfs(&settings.data)
+        .is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() < 16 << 20)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

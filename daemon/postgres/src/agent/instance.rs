@@ -177,13 +177,16 @@ impl<'a> Instance<'a> {
     pub(super) fn report(&mut self, state: &ServerState, score: Score) -> Result<()> {
         self.cluster.publish(NodeAttribute::Score, Some(score.text()))?;
         let KeeperState { activity, error, .. } = keeper::state(self.settings);
-        let text: String = status::text(
+        let mut text: String = status::text(
             state,
             self.settings,
             &self.cluster,
             activity,
             self.error.as_deref().or(error.as_deref()),
         );
+        if data_directory::is_disk_full(self.settings) {
+            text.insert_str(0, "its disk is full; ");
+        }
         let session: Option<&Session> =
             self.session.as_ref().filter(|_| matches!(state, ServerState::Streaming(_)));
         let lag: Option<String> = session.map(|session| status::rounded_lag(session.lag_bytes).to_string());
@@ -200,6 +203,7 @@ impl<'a> Instance<'a> {
             let facts = Facts {
                 cluster: self.cluster.facts()?,
                 server,
+                is_disk_full: data_directory::is_disk_full(self.settings),
                 elapsed_ms: began.elapsed().as_millis() as u64,
             };
             // It must not take effect at some later failover.

@@ -67,6 +67,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Leaves so much of the disk free, in MiB.
+    pub(super) fn narrow_data_disk(&self, node: &str, free_mib: u32) -> Result<()> {
+        let directory: &str = self.data_directory();
+        let length: String = format!("$(($(df -m --output=avail {directory} | tail -1) - {free_mib}))M");
+        self.shell(node, true, &format!("fallocate -l {length} {directory}/{FILLER}")).map(drop)
+    }
+
     /// PostgreSQL has room in its present WAL segment, so a primary is made to need new ones.
     pub(super) fn fill_data_disk(&self, node: &str) -> Result<()> {
         let filler: String = format!("{}/{FILLER}", self.data_directory());

@@ -223,8 +223,12 @@ impl World {
     pub(super) fn postgres_step(&mut self, slot: u8, mut run: Box<PostgresRun>) -> Vec<Step> {
         let Some(known) = self.known_status(slot).filter(|_| !run.is_done) else { return Vec::new() };
         let elapsed_ms: u64 = (self.now_ns - run.began_ns) / MS;
-        let facts =
-            Facts { cluster: self.cluster_facts(slot, &known), server: self.server_facts(slot), elapsed_ms };
+        let facts = Facts {
+            cluster: self.cluster_facts(slot, &known),
+            server: self.server_facts(slot),
+            is_disk_full: false,
+            elapsed_ms,
+        };
         let step: machine::Step = run.run.next(facts);
         if !matches!(step, machine::Step::Wait | machine::Step::Done(_) | machine::Step::Ask(_)) {
             self.note(|| format!("{slot} postgres: {step:?}"));
@@ -296,6 +300,7 @@ impl World {
             nodes.iter().copied().filter(has_instance).collect()
         };
         let data = |slot: &u8| (*slot, known.transient(*slot, DATA).map(|text| data_facts(text == "copy")));
+        let is_ready = |slot: &u8| known.transient(*slot, SCORE).as_deref() == Some(Score::Successor.text());
         ClusterFacts {
             own,
             record: record_of(&known.notes),
@@ -303,6 +308,7 @@ impl World {
             promoted: having(|it| {
                 it.role == Role::Promoted && it.in_flight != Some(desired::Action::Promote)
             }),
+            ready: nodes.iter().copied().filter(is_ready).collect(),
             data: nodes.iter().map(data).collect(),
             is_forced: false,
         }

@@ -33,6 +33,7 @@ pub(crate) const TESTS: &[Test] = &[
     Test { name: "postgres/adoption", needs: PACKAGES, timeout: LONG, run: adoption::of_debian_cluster },
     Test { name: "postgres/stale_copies", needs: PACKAGES, timeout: LONG, run: stale_copies },
     Test { name: "postgres/mistakes", needs: PACKAGES, timeout: LONG, run: mistakes::are_survived },
+    Test { name: "postgres/full_disks", needs: PACKAGES, timeout: LONG, run: full_disks },
     Test { name: "postgres/asynchronous", needs: SERIES, timeout: LONG, run: asynchronous },
     Test { name: "postgres/drill", needs: SERIES, timeout: LONG, run: drill },
     Test { name: "postgres/from_paf", needs: SERIES, timeout: LONG, run: adoption::of_paf },
@@ -154,6 +155,38 @@ impl Database {
         drop((self.client, self.cluster.fence));
         self.cluster.lab.down()
     }
+}
+
+/// A primary that runs out of room need not end by itself. It gives way to a replica with room, and to no other.
+fn full_disks(ctx: &mut Ctx) -> Result<()> {
+    let mut cluster: Cluster = Cluster::without_daemons(systemd::servers(ctx)?, &INSTALLATION, page()?)?;
+    cluster.add_data_disks()?;
+    cluster.start_daemons(&NODES)?;
+    cluster.shell("n1", true, &add_command())?;
+    let database: Database = Database::of(cluster, 3)?;
+    let cluster: &Cluster = &database.cluster;
+    let shows = |line: String| {
+        let mon = || cluster.shell("n1", true, "ringbeat mon -1 || true");
+        wait_for(SERVER, &line, || Ok(mon()?.contains(&line))).with_context(|| state(cluster))
+    };
+
+    let [former, full, roomy] = healed(cluster, 3)?;
+    cluster.narrow_data_disk(full, 8)?;
+    shows(format!("{full}: replica, its disk is full; streams from {former}"))?;
+    cluster.narrow_data_disk(former, 8)?;
+    // The others have no room for a segment of the new timeline.
+    shows(format!("{roomy}: primary, commits without a replica"))?;
+    database.client.resumes()?;
+
+    cluster.narrow_data_disk(roomy, 8)?;
+    shows(format!("{roomy}: primary, its disk is full"))?;
+    // Long enough for several monitors.
+    std::thread::sleep(Duration::from_secs(3));
+    database.after("room on all disks", 3, || {
+        [roomy, former, full].iter().try_for_each(|node| cluster.free_data_disk(node))
+    })?;
+    ensure!(healed(cluster, 3)?[0] == roomy, "the primary has moved to a full disk");
+    database.finish()
 }
 
 fn by_the_page(ctx: &mut Ctx) -> Result<()> {
