@@ -85,7 +85,7 @@ fn percent_of_a_core(cluster: &Cluster) -> Result<f64> {
 
 fn commit_rate(cluster: &Cluster, primary: &str) -> Result<f64> {
     let address: String = cluster.lab.node(primary)?.service_address()?;
-    let script: String = format!("PGPASSWORD=secret pgbench -N -c 4 -T 10 -h {address} -U postgres");
+    let script: String = format!("PGPASSWORD=secret pgbench -N -c 4 -T 10 -h {address} -U postgres postgres");
     let output = cluster.lab.client().output("sh", &["-c", &script])?;
     let text = String::from_utf8_lossy(&output.stdout);
     let rate: Option<f64> =

@@ -18,12 +18,12 @@ use crate::{
         comparison::{print_result, runs},
     },
     series::setting,
-    support::systemd,
+    support::{expect::wait_for, resources::SERVER, systemd},
 };
 
 /// At 200 transactions a second, and again after each lost connection.
 const PGBENCH: &str = "setsid -f sh -c 'while :; do PGPASSWORD=secret PGCONNECT_TIMEOUT=2 pgbench -n -c 4 -R 200 -T 3600 \
-                       -h 10.78.0.50 -U postgres; sleep 1; done' >/dev/null 2>&1";
+                       -h 10.78.0.50 -U postgres postgres; sleep 1; done' >/dev/null 2>&1";
 
 pub(super) fn measure(ctx: &mut Ctx) -> Result<()> {
     let profile: String = env::var("RINGBEAT_PROFILE").unwrap_or_else(|_| "lan".to_owned());
@@ -40,6 +40,8 @@ pub(super) fn measure(ctx: &mut Ctx) -> Result<()> {
             &format!("pgbench -iq -s {scale}; psql -c CHECKPOINT"),
         )?;
         lab.client().output("sh", &["-c", PGBENCH])?;
+        let (primary, count) = (healed(cluster, 3)?[0], "psql -Atc 'SELECT count(*) FROM pgbench_history'");
+        wait_for(SERVER, "pgbench writes", || Ok(cluster.shell(primary, false, count)? != "0\n"))?;
     }
 
     let mut times: [Vec<Duration>; 5] = Default::default();
