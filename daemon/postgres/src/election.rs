@@ -140,7 +140,8 @@ mod tests {
         let record = PrimaryRecord { system_id: 7, primary: 1, holders: [2, 3].into() };
         let cluster =
             ClusterFacts { own: 2, record: Some(record), running: [2, 3].into(), ..ClusterFacts::default() };
-        let facts = Facts { cluster, server: ServerFacts::Replica(detached), elapsed_ms: 0 };
+        let facts =
+            Facts { cluster, server: ServerFacts::Replica(detached), is_disk_full: false, elapsed_ms: 0 };
         let mut run = Run::new(Action::Promote, Durability::Synchronous, Mutation::None);
         for receiver in [Receiver::Streaming(1), Receiver::Connecting] {
             assert_eq!(run.next(facts.clone()), Step::Ask(3));
