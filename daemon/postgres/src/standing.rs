@@ -14,9 +14,9 @@ pub struct Standing {
 /// The claim to the promoted role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Score {
-    /// It may lack an acknowledged write, or is a primary that gives way.
+    /// It may lack an acknowledged write, or has no room for more.
     Never,
-    /// It could be promoted, but has no room for writes.
+    /// It has been the primary and has no room, so any successor goes first.
     FullDisk,
     /// It can get every acknowledged write from the other replicas.
     Successor,
@@ -44,8 +44,10 @@ impl Score {
         let is_successor = |node: &NodeId| cluster.record.as_ref().is_some_and(|it| it.is_successor(*node));
         match self {
             Self::Primary if cluster.ready.iter().any(is_successor) => Self::Never,
-            Self::Primary | Self::Never => self,
-            Self::FullDisk | Self::Successor | Self::LastPrimary => Self::FullDisk,
+            Self::Primary => self,
+            // A promotion begins a new WAL segment.
+            Self::Never | Self::Successor => Self::Never,
+            Self::FullDisk | Self::LastPrimary => Self::FullDisk,
         }
     }
 }

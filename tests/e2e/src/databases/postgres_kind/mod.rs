@@ -171,21 +171,25 @@ fn full_disks(ctx: &mut Ctx) -> Result<()> {
     };
 
     let [former, full, roomy] = healed(cluster, 3)?;
-    cluster.narrow_data_disk(full, 8)?;
-    shows(format!("{full}: replica, its disk is full; streams from {former}"))?;
+    for replica in [full, roomy] {
+        cluster.narrow_data_disk(replica, 8)?;
+        shows(format!("{replica}: replica, its disk is full; streams from {former}"))?;
+    }
     cluster.narrow_data_disk(former, 8)?;
+    shows(format!("{former}: primary, its disk is full"))?;
+    // Long enough for several monitors.
+    std::thread::sleep(Duration::from_secs(3));
+    let mon: String = cluster.shell("n1", true, "ringbeat mon -1 || true")?;
+    cluster.step(&mon);
+    ensure!(mon.starts_with("WARNING") && mon.contains(&format!("promoted on {former};")), "{mon}");
+
+    cluster.free_data_disk(roomy)?;
     // The others have no room for a segment of the new timeline.
     shows(format!("{roomy}: primary, commits without a replica"))?;
     database.client.resumes()?;
-
-    cluster.narrow_data_disk(roomy, 8)?;
-    shows(format!("{roomy}: primary, its disk is full"))?;
-    // Long enough for several monitors.
-    std::thread::sleep(Duration::from_secs(3));
     database.after("room on all disks", 3, || {
-        [roomy, former, full].iter().try_for_each(|node| cluster.free_data_disk(node))
+        [former, full].iter().try_for_each(|node| cluster.free_data_disk(node))
     })?;
-    ensure!(healed(cluster, 3)?[0] == roomy, "the primary has moved to a full disk");
     database.finish()
 }
 
