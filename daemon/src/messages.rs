@@ -9,7 +9,7 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::admin::{AdminAction, OperationReport};
-use ringbeat_control::{ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
+use ringbeat_control::{ErrorReply, Event, FailoverReport, InspectionReport, Request, WaitCondition, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, MemberRequest, Question};
 use ringbeat_core::node::admin::takeover::{EngineState, LocalStep};
@@ -164,6 +164,8 @@ pub enum FailoverMessage {
     HandOver(u64),
     /// A request of the control socket.
     Asked { request: Request, reply: Reply<FailoverReport> },
+    /// Is answered with the revision at which the condition is met. Dropping the receiver ends the wait.
+    Wait { until: WaitCondition, reply: Reply<u64> },
     /// The snapshot publisher asks for a copy of the current state.
     Sample(oneshot::Sender<FailoverSample>),
     /// Begins, checks or reports an operation.
@@ -209,6 +211,11 @@ impl FailoverDoor {
     /// Asks, and waits for the answer.
     pub async fn ask(&self, request: Request) -> Result<FailoverReport, ErrorReply> {
         self.call(|reply| FailoverMessage::Asked { request, reply }).await.unwrap_or_else(stopping)
+    }
+
+    /// Waits for a condition, and returns the revision at which it is met.
+    pub async fn wait(&self, until: WaitCondition) -> Result<u64, ErrorReply> {
+        self.call(|reply| FailoverMessage::Wait { until, reply }).await.unwrap_or_else(stopping)
     }
 
     /// A copy of the current state; none if the daemon is stopping.

@@ -44,6 +44,7 @@ mod repeat;
 mod run;
 mod script;
 mod service;
+mod service_sleep;
 mod shipped;
 pub mod sock_diag;
 mod sys;
@@ -78,6 +79,7 @@ pub use self::order::{
 pub use self::orphans::CgroupObserver;
 pub use self::process::Exit;
 pub use self::reload_signal::send_reload_signal;
+pub use self::service_sleep::is_service_asleep;
 pub use self::run::OUTPUT_MAX;
 pub use self::script::Script;
 pub use self::service::account::{check_access, check_account};

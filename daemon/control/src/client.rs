@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -13,7 +13,8 @@ use crate::admin::{AdminAction, AdminLine};
 use crate::{
     ClusterSnapshot, Committed, ErrorReply, EventRecord, FailoverReport, HandoverReport, InspectionReport,
     KeyStep, KeysReport, LinkReport, PeerReport, QuorumReport, RESPONSE_BYTES_MAX, Request, Response,
-    StateReport, Stats, Status, TestReport, TestStep, code,
+    SnapshotUpdate, StateReport, Stats, Status, TestReport, TestStep, UnchangedLine, WAIT_KEEPALIVE,
+    WaitCondition, WaitReport, code,
 };
 
 /// How long a client waits for the daemon to accept, to read, and to answer, each by itself.
@@ -87,16 +88,66 @@ impl Client {
     /// A snapshot now and after each change. The last item is always an error.
     pub fn follow_snapshots(mut self) -> impl Iterator<Item = Result<ClusterSnapshot, ClientError>> {
         let first = self.ask(Request::Snapshot { follow: true });
+        self.follow_lines(first, parse_response)
+    }
+
+    /// The same, with small updates while nothing changes. A daemon of release 0.5.0 sends whole snapshots instead.
+    pub fn follow_updates(mut self) -> impl Iterator<Item = Result<SnapshotUpdate, ClientError>> {
+        let first = match self.ask(Request::Updates) {
+            Err(error) if error.code() == code::BAD_REQUEST => self.ask(Request::Snapshot { follow: true }),
+            answer => answer,
+        };
+        // A snapshot fails the first parser at its first field.
+        self.follow_lines(first.map(SnapshotUpdate::Changed), |line| match parse_response(line) {
+            Ok(UnchangedLine { unchanged }) => Ok(SnapshotUpdate::Unchanged(Box::new(unchanged))),
+            Err(_) => parse_response(line).map(SnapshotUpdate::Changed),
+        })
+    }
+
+    fn follow_lines<T>(
+        mut self,
+        first: Result<T, ClientError>,
+        parse: fn(&[u8]) -> Result<T, ClientError>,
+    ) -> impl Iterator<Item = Result<T, ClientError>> {
         let (mut first, mut has_failed) = (Some(first), false);
         std::iter::from_fn(move || {
             if has_failed {
                 return None;
             }
-            let next =
-                first.take().unwrap_or_else(|| parse_response(&self.receive()?.ok_or(ClientError::Closed)?));
+            let next = first.take().unwrap_or_else(|| parse(&self.receive()?.ok_or(ClientError::Closed)?));
             has_failed = next.is_err();
             Some(next)
         })
+    }
+
+    /// Waits for a condition, and returns the revision at which it was met. None after the timeout, or if `goes_on` says no; that is
+    /// asked every [`WAIT_KEEPALIVE`].
+    pub fn wait(
+        mut self,
+        until: WaitCondition,
+        timeout: Duration,
+        mut goes_on: impl FnMut() -> bool,
+    ) -> Result<Option<u64>, ClientError> {
+        let (began, mut request) = (Instant::now(), Some(Request::Wait { until }));
+        loop {
+            let remaining: Duration = timeout.saturating_sub(began.elapsed());
+            if remaining.is_zero() {
+                return Ok(None);
+            }
+            let patience: Duration = WAIT_KEEPALIVE + PATIENCE;
+            let socket: &UnixStream = self.stream.get_ref();
+            socket.set_read_timeout(Some(remaining.min(patience))).map_err(ClientError::of_transfer)?;
+            let line: Result<WaitReport, ClientError> = match request.take() {
+                Some(request) => self.ask(request),
+                None => self.receive().and_then(|line| parse_response(&line.ok_or(ClientError::Closed)?)),
+            };
+            match line {
+                Ok(WaitReport { revision: None }) if goes_on() => {}
+                Ok(WaitReport { revision }) => return Ok(revision),
+                Err(ClientError::Silent) if remaining <= patience => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Announces that the daemon is about to be restarted, and will be away for so long at most.

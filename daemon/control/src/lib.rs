@@ -1,8 +1,8 @@
 //! The control socket: what may be asked, what is told, and how it is framed.
 //!
 //! A Unix stream socket carries JSON lines. A [`Request`] is one line; its answer is one line, a [`Response`]: `{"ok":
-//! …}` or `{"error": {"code", "message"}}`. Only [`Request::Events`] with `follow` is answered by many lines, one
-//! `{"ok": event}` each, until either end closes. A connection may ask again and again, one after the other.
+//! …}` or `{"error": {"code", "message"}}`. Only a request with `follow`, [`Request::Updates`] and [`Request::Wait`] are
+//! answered by many lines, until either end closes. A connection may ask again and again, one after the other.
 //!
 //! The daemon hands out values and the command formats them: nothing here is meant for eyes. Readers of answers pass
 //! over fields that they do not know, so a daemon may be newer than the command; a request with an unknown field is

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{DiscoveryStep, KeyStep, TestStep};
+use crate::{DiscoveryStep, KeyStep, TestStep, WaitCondition};
 
 /// One request: a JSON object whose `request` is the name in `snake_case`, with the fields beside it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,14 @@ pub enum Request {
     Snapshot {
         /// Send another one after each change, and about every [`SNAPSHOT_KEEPALIVE`](crate::SNAPSHOT_KEEPALIVE).
         follow: bool,
+    },
+    /// Answered by a [`SnapshotUpdate`](crate::SnapshotUpdate) now, after each change, and about every second.
+    Updates,
+    /// Answered by a [`WaitReport`](crate::WaitReport) when the condition is met, and by one without a revision every
+    /// [`WAIT_KEEPALIVE`](crate::WAIT_KEEPALIVE) before that. The daemon then closes the connection.
+    Wait {
+        /// The condition.
+        until: WaitCondition,
     },
     /// Answered by an [`EventLogReport`](crate::EventLogReport).
     EventLog,
@@ -158,6 +166,10 @@ enum Wire {
         #[serde(default)]
         follow: bool,
     },
+    Updates {},
+    Wait {
+        until: WaitCondition,
+    },
     EventLog {},
     TestSession {
         step: TestStep,
@@ -241,6 +253,8 @@ impl From<Wire> for Request {
             Wire::Stats {} => Self::Stats,
             Wire::Events { follow, since, limit } => Self::Events { follow, since, limit },
             Wire::Snapshot { follow } => Self::Snapshot { follow },
+            Wire::Updates {} => Self::Updates,
+            Wire::Wait { until } => Self::Wait { until },
             Wire::TestSession { step } => Self::TestSession { step },
             Wire::EventLog {} => Self::EventLog,
             Wire::Handover { ms } => Self::Handover { ms },

@@ -12,7 +12,8 @@ use serde::de::Error;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::stale::{Stale, read_stale};
-use crate::{desired, node_config, poll};
+use crate::wait::{self, Trigger};
+use crate::{desired, node_config};
 
 /// Each poll may cost the daemon a plan.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -53,16 +54,16 @@ impl Cluster<'_> {
         ClusterView::read(&mut DaemonSource(self.client()?))
     }
 
-    /// Polls until `is_done` accepts a view. Returns whether that happened in time, and the last view.
+    /// Waits until `is_done` accepts a view. Returns whether that happened in time, and the last view.
     pub(crate) fn wait_until(
         &self,
+        trigger: Trigger,
         timeout: Duration,
         mut is_done: impl FnMut(&ClusterView) -> Result<bool, Failure>,
     ) -> Result<(bool, ClusterView), Failure> {
-        let mut source = DaemonSource(self.client()?);
         let mut view = ClusterView::default();
-        let is_in_time = poll::until(timeout, POLL_INTERVAL, || {
-            view.refresh(&mut source)?;
+        let is_in_time = wait::until(self, trigger, timeout, || {
+            view.refresh(&mut DaemonSource(self.client()?))?;
             is_done(&view)
         })?;
         Ok((is_in_time, view))

@@ -11,13 +11,13 @@ use ringbeat_admin::span::Span;
 use ringbeat_control::{FailoverReport, FencingOutcome, FencingReport, StoreState};
 use ringbeat_policy::desired::Moment;
 
-use crate::cluster::{Cluster, POLL_INTERVAL};
+use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::node::known;
-use crate::poll;
 use crate::table::Column::Left;
 use crate::table::{Cell, Screen, Table, Tone};
+use crate::wait::{self, Trigger};
 
 /// A word is known to all as soon as the ring has turned.
 const WORD_PATIENCE: Span = Span(Duration::from_secs(10));
@@ -98,7 +98,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FenceCase) -> Result<Exit, Failu
         };
         cluster.output.progress(&format!("{node}: {what}"));
         // No view is read, because the result of a fencing must not depend on the store or the status.
-        poll::until::<Failure>(timeout, POLL_INTERVAL, || {
+        wait::until(cluster, Trigger::Change, timeout, || {
             report = cluster.client()?.failover()?;
             Ok(has_ended(&report))
         })?;

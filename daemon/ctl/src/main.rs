@@ -68,6 +68,7 @@ mod top;
 mod trace;
 mod trial;
 mod verbs;
+mod wait;
 
 use std::process::ExitCode;
 

@@ -1,8 +1,8 @@
 //! Begins an administrative operation, and follows it. The cluster goes on if the command ends.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use ringbeat_cluster::limits::STATE_TEXT_MAX;
@@ -14,18 +14,22 @@ use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::poll;
+use crate::wait::{ANSWER_TIMEOUT, ChangeWatch};
 
 const POLL: Duration = Duration::from_millis(100);
 /// For a change of the membership to end.
 const READY_TIMEOUT: Duration = Duration::from_secs(4);
-/// For a daemon that restarts.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A way to a daemon.
 pub(crate) trait OperationChannel {
     type Error;
 
     fn send(&mut self, action: &AdminAction) -> Result<OperationReport, Self::Error>;
+
+    /// The control socket, if the daemon is on this node.
+    fn local_socket(&self) -> Option<&Path> {
+        None
+    }
 
     /// Repeats a request while the daemon is not ready for it.
     fn request(&mut self, action: &AdminAction) -> Result<OperationReport, Self::Error> {
@@ -55,16 +59,18 @@ pub(crate) trait OperationChannel {
         show: impl Fn(&str),
         is_far_enough: impl Fn(&OperationReport) -> bool,
     ) -> Result<OperationReport, Self::Error> {
-        let (begun, mut answered, mut shown) = (Instant::now(), Instant::now(), report.text.clone());
+        let socket = self.local_socket().map(Path::to_owned);
+        let mut watch = ChangeWatch::new(socket.as_deref(), timeout);
+        let (mut answered, mut shown) = (Instant::now(), report.text.clone());
         while let (OperationState::Waiting, None, Some(id)) = (report.state, &report.next_step, report.id)
-            && begun.elapsed() < timeout
+            && !watch.remaining().is_zero()
             && !is_far_enough(&report)
         {
             if shown != report.text {
                 shown.clone_from(&report.text);
                 show(&shown);
             }
-            thread::sleep(POLL);
+            watch.await_change();
             match self.send(&AdminAction::Progress { id }) {
                 Ok(next) => (report, answered) = (next, Instant::now()),
                 Err(error) if answered.elapsed() >= ANSWER_TIMEOUT => return Err(error),
@@ -80,6 +86,10 @@ impl OperationChannel for Cluster<'_> {
 
     fn send(&mut self, action: &AdminAction) -> Result<OperationReport, Failure> {
         Ok(Client::connect(self.socket)?.admin(action)?)
+    }
+
+    fn local_socket(&self) -> Option<&Path> {
+        Some(self.socket)
     }
 }
 

@@ -41,11 +41,16 @@ impl Output {
         self.format == Format::Text
     }
 
+    /// Whether [`Self::progress`] shows anything.
+    pub(crate) fn shows_progress(self) -> bool {
+        self.is_text() && io::stderr().is_terminal()
+    }
+
     /// Shows on a terminal what is going on, in place of what was shown before; nothing takes that away. Anywhere else this
     /// says nothing.
     pub(crate) fn progress(self, text: &str) {
         let mut stderr = io::stderr().lock();
-        if self.is_text() && stderr.is_terminal() {
+        if self.shows_progress() {
             let columns = self.screen.columns.unwrap_or(80).saturating_sub(1);
             let line: String =
                 one_line(text).chars().take(if text.is_empty() { 0 } else { columns }).collect();

@@ -1,4 +1,4 @@
-//! The loop in which commands wait.
+//! The loop in which commands wait for what the local daemon cannot announce: other hosts, other engines, and its own start.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! `resource restart` of a `postgres` resource. Its replicas go first, one at a time, so that commits never lack one, and because a
 //! replica must have at least the primary's limits, such as `max_connections`.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ringbeat_admin::replicas::{ServerReport, replicas};
 use ringbeat_control::admin::{Operation, OperationState};
@@ -14,8 +14,7 @@ use crate::desired::change::Manner;
 use crate::failure::Failure;
 use crate::operation::{self, OperationChannel, accepted};
 use crate::resource_operations::TIMEOUT;
-
-const POLL: Duration = Duration::from_millis(50);
+use crate::wait::Trigger;
 
 /// Returns the primary's node, whose restart is left to the caller. None for any other resource, or if there is no primary.
 pub(crate) fn restart_replicas(
@@ -54,10 +53,13 @@ pub(crate) fn restart_replicas(
         let (begun, output) = (accepted(cluster.request(&request)?)?, cluster.output);
         let report = cluster.follow(begun, patience, |text| output.progress(text))?;
         let mut obstacle: Option<String> = Some(report.line());
-        while report.state == OperationState::Done && obstacle.is_some() && began.elapsed() < patience {
-            std::thread::sleep(POLL);
-            obstacle = why_unready(cluster.view()?.known_status()?, database, node);
-            output.progress(&format!("{node}: {}", obstacle.as_deref().unwrap_or_default()));
+        if report.state == OperationState::Done {
+            // Once the cluster is quiet, the status has all that the agent reported during its start.
+            cluster.wait_until(Trigger::Quiet, patience.saturating_sub(began.elapsed()), |view| {
+                obstacle = why_unready(view.known_status()?, database, node);
+                output.progress(&format!("{node}: {}", obstacle.as_deref().unwrap_or_default()));
+                Ok(obstacle.is_none())
+            })?;
         }
         output.progress("");
         if let Some(why) = obstacle {

@@ -295,6 +295,7 @@ impl Daemon {
                 };
             }
             Request::Failover => {}
+            Request::Wait { .. } => return wrong("a member runs release 0.5.0"),
             other => panic!("{other:?}"),
         }
         encode(&Response::Ok(self.look(last)))

@@ -155,6 +155,11 @@ impl Health {
         self.is_changed.then_some(self.not_before_ns).into_iter().chain(self.faults.next_timeout()).min()
     }
 
+    /// Whether the members may have yet to get this node's newest report.
+    pub(crate) const fn has_unsent_report(&self) -> bool {
+        self.is_changed
+    }
+
     pub(crate) fn failed_actions(&self) -> Vec<FailedAction> {
         self.failures.values().cloned().collect()
     }

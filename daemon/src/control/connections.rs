@@ -6,15 +6,25 @@ use std::time::Instant;
 
 use tokio::sync::Notify;
 
-/// Connections for requests at a time, and as many that follow events or snapshots.
+/// Connections for requests at a time, and as many of each [`LastingUse`].
 pub(crate) const CONNECTIONS_MAX: usize = 64;
+
+/// A request that keeps its connection busy for long. Each kind has places of its own, so that it locks no other client out.
+#[derive(Clone, Copy)]
+pub(crate) enum LastingUse {
+    /// It follows events or snapshots.
+    Follower,
+    /// It waits for a condition.
+    Waiter,
+}
 
 #[derive(Default)]
 struct Table {
     last_id: u64,
     /// Since when each has waited for a request, and what closes it.
     open: BTreeMap<u64, (Option<Instant>, Arc<Notify>)>,
-    followers: usize,
+    /// By [`LastingUse`].
+    lasting: [usize; 2],
 }
 
 /// All connections.
@@ -26,7 +36,7 @@ pub(crate) struct ConnectionSlot {
     all: Connections,
     id: u64,
     evicted: Arc<Notify>,
-    is_follower: bool,
+    lasting: Option<LastingUse>,
 }
 
 impl Connections {
@@ -44,7 +54,7 @@ impl Connections {
         table.last_id += 1;
         let (id, evicted) = (table.last_id, Arc::new(Notify::new()));
         table.open.insert(id, (Some(Instant::now()), Arc::clone(&evicted)));
-        Some(ConnectionSlot { all: self.clone(), id, evicted, is_follower: false })
+        Some(ConnectionSlot { all: self.clone(), id, evicted, lasting: None })
     }
 }
 
@@ -65,20 +75,24 @@ impl ConnectionSlot {
         self.all.table().open.entry(self.id).and_modify(|entry| entry.0 = since);
     }
 
-    /// Moves it to the places of followers. False if those are all taken.
-    pub(crate) fn follow(&mut self) -> bool {
+    /// Moves it to the places of that use. False if those are all taken.
+    pub(crate) fn keep_for(&mut self, usage: LastingUse) -> bool {
         let mut table = self.all.table();
-        self.is_follower = table.followers < CONNECTIONS_MAX;
-        table.followers += usize::from(self.is_follower);
         table.open.remove(&self.id);
-        self.is_follower
+        if table.lasting[usage as usize] < CONNECTIONS_MAX {
+            table.lasting[usage as usize] += 1;
+            self.lasting = Some(usage);
+        }
+        self.lasting.is_some()
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut table = self.all.table();
-        table.followers -= usize::from(self.is_follower);
+        if let Some(usage) = self.lasting {
+            table.lasting[usage as usize] -= 1;
+        }
         table.open.remove(&self.id);
     }
 }
@@ -91,8 +105,12 @@ mod tests {
     fn neither_idle_connections_nor_followers_lock_a_client_out() {
         let all = Connections::default();
         let admit = || (0..CONNECTIONS_MAX).map(|_| all.admit().unwrap()).collect::<Vec<_>>();
-        let mut followers = admit();
-        assert!(followers.iter_mut().all(ConnectionSlot::follow) && !all.admit().unwrap().follow());
+        let _lasting = [LastingUse::Follower, LastingUse::Waiter].map(|usage| {
+            let mut slots = admit();
+            assert!(slots.iter_mut().all(|slot| slot.keep_for(usage)));
+            assert!(!all.admit().unwrap().keep_for(usage));
+            slots
+        });
         let (idle, newer) = (admit(), admit());
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         assert_eq!(runtime.block_on(idle[0].idle(std::future::pending::<()>())), None);

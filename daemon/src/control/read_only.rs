@@ -8,7 +8,9 @@ use std::{fs, io};
 use ringbeat_admin::redact::Redactor;
 use ringbeat_cluster::state::Place;
 use ringbeat_control::admin::AdminAction;
-use ringbeat_control::{DiscoveryStep, ErrorReply, MeasureRequest, Request, Response, code, encode};
+use ringbeat_control::{
+    DiscoveryStep, ErrorReply, MeasureRequest, Request, Response, WaitCondition, code, encode,
+};
 use ringbeat_core::failover::inspection::MemberRequest;
 use ringbeat_policy::desired::Notes;
 use tokio::sync::Mutex;
@@ -45,6 +47,8 @@ pub(crate) fn permit(request: ClientRequest) -> Result<ClientRequest, ErrorReply
             | Request::Events { .. }
             | Request::EventLog
             | Request::Snapshot { .. }
+            | Request::Updates
+            | Request::Wait { until: WaitCondition::Change { .. } }
             | Request::Quorum
             | Request::Keys
             | Request::State { .. }

@@ -13,8 +13,9 @@ use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::admin::{AdminAction, Operation, OperationReport};
 use ringbeat_control::{
     DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, InspectionReport, KeysReport, LinkReport,
-    PeerReport, QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats,
-    Status, TestReport, code, encode,
+    LiveReadings, PeerReport, QuorumReport, ReloadReport, Request, RequestLines, Response,
+    SNAPSHOT_KEEPALIVE, Stats, Status, TestReport, UnchangedLine, WAIT_KEEPALIVE, WaitCondition, WaitReport,
+    code, encode,
 };
 use ringbeat_core::failover::inspection::MemberRequest;
 use ringbeat_core::node::messages::ToController;
@@ -27,7 +28,7 @@ use tokio::sync::{broadcast, oneshot};
 
 use crate::configuration::keys::{KeySource, Keys};
 use crate::configuration::reload::Reloader;
-use crate::control::connections::{CONNECTIONS_MAX, ConnectionSlot, Connections};
+use crate::control::connections::{CONNECTIONS_MAX, ConnectionSlot, Connections, LastingUse};
 use crate::control::departures;
 use crate::control::read_only::{self, ReadOnlyAccess};
 use crate::control::request::ClientRequest;
@@ -337,15 +338,23 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
             }
             match request {
                 Err(error) => write(stream, &Response::<()>::Error(error)).await?,
-                Ok(Request::Events { follow: true, .. } | Request::Snapshot { follow: true })
-                    if !place.follow() =>
-                {
+                Ok(
+                    Request::Events { follow: true, .. }
+                    | Request::Snapshot { follow: true }
+                    | Request::Updates,
+                ) if !place.keep_for(LastingUse::Follower) => {
                     return write(stream, &Response::<()>::Error(too_many("followers"))).await;
                 }
                 Ok(Request::Events { follow: true, since, limit }) => {
                     return follow(stream, door, since, limit).await;
                 }
-                Ok(Request::Snapshot { follow: true }) => return follow_snapshots(stream, door).await,
+                Ok(request @ (Request::Snapshot { follow: true } | Request::Updates)) => {
+                    return follow_snapshots(stream, door, request == Request::Updates).await;
+                }
+                Ok(Request::Wait { .. }) if !place.keep_for(LastingUse::Waiter) => {
+                    return write(stream, &Response::<()>::Error(too_many("waiting clients"))).await;
+                }
+                Ok(Request::Wait { until }) => return wait(stream, door, until).await,
                 Ok(Request::Snapshot { follow: false }) => match door.snapshots.current().await {
                     Ok(published) => write_line(stream, published.line()).await?,
                     Err(error) => write(stream, &Response::<()>::Error(error)).await?,
@@ -524,8 +533,24 @@ async fn sample(door: &Door) -> Result<NodeSample, ErrorReply> {
     }
 }
 
-/// Sends a snapshot now and after each change. A slow reader skips snapshots.
-async fn follow_snapshots(stream: &mut ClientStream, door: &Door) -> io::Result<()> {
+/// Sends keepalives until the failover thread answers, or the client closes.
+async fn wait(stream: &mut ClientStream, door: &Door, until: WaitCondition) -> io::Result<()> {
+    let (mut met, mut ignored) = (std::pin::pin!(door.failover.wait(until)), [0; 64]);
+    loop {
+        tokio::select! {
+            answer = &mut met => {
+                let report = answer.map(|revision| WaitReport { revision: Some(revision) });
+                return write(stream, &Response::from(report)).await;
+            }
+            () = tokio::time::sleep(WAIT_KEEPALIVE) => write(stream, &Response::Ok(WaitReport::default())).await?,
+            length = stream.socket.read(&mut ignored) => if length? == 0 { return Ok(()) },
+        }
+    }
+}
+
+/// Sends a snapshot now and after each change. A slow reader skips snapshots. Between changes, a client that `takes_readings` gets
+/// only those, and any other gets the whole snapshot again.
+async fn follow_snapshots(stream: &mut ClientStream, door: &Door, takes_readings: bool) -> io::Result<()> {
     let mut answer = door.snapshots.current().await;
     let (mut sent, mut ignored) = (None::<(u64, Instant)>, [0; 64]);
     loop {
@@ -535,10 +560,13 @@ async fn follow_snapshots(stream: &mut ClientStream, door: &Door) -> io::Result<
         };
         // Snapshots are a little over a second apart, so this sends every second one.
         if sent.is_none_or(|(revision, at)| {
-            revision != published.revision || at.elapsed() > SNAPSHOT_KEEPALIVE * 3 / 4
+            revision != published.revision || !takes_readings && at.elapsed() > SNAPSHOT_KEEPALIVE * 3 / 4
         }) {
             write_line(stream, published.line()).await?;
             sent = Some((published.revision, Instant::now()));
+        } else if takes_readings {
+            let unchanged = LiveReadings::of(&published.snapshot);
+            write(stream, &Response::Ok(UnchangedLine { unchanged })).await?;
         }
         let mut next = std::pin::pin!(door.snapshots.next(&published));
         answer = loop {

@@ -16,6 +16,8 @@ mod runner;
 mod saved;
 mod scripts;
 mod starts;
+mod startups;
+mod waiters;
 mod witness;
 mod worker;
 

@@ -40,6 +40,8 @@ use super::roster::roster_of;
 use super::runner::ActionRunner;
 use super::saved::RestartFiles;
 use super::scripts::Scripts;
+use super::startups::Startups;
+use super::waiters::Waiters;
 use super::witness::{self, Shedding};
 use crate::configuration::agreed::{config_id, digest_of};
 use crate::control::state::{is_same_text, text_version, version};
@@ -69,6 +71,8 @@ pub(super) struct Worker {
     proposal: Option<(Version, Receiver<Answer>)>,
     /// Clean-ups that are answered once they are on the disks.
     cleanups: Vec<(PendingCleanup, Reply<FailoverReport>)>,
+    waiters: Waiters,
+    startups: Startups,
     inspector: Inspector,
     engine: EngineHost,
     /// The answer to the end of a phase. Dropping it would withdraw the proposal.
@@ -124,6 +128,8 @@ impl Worker {
             reader: if own.witness() { Reader::default() } else { Reader::start()? },
             proposal: None,
             cleanups: Vec::new(),
+            waiters: Waiters::new(boot_ns()),
+            startups: Startups::default(),
             engine: EngineHost::new(TakeoverFiles::new(&host.state, &host.control), door.clone()),
             phase_proposal: None,
             scripts: Scripts::new(door.clone(), ringbeat_agents::FreezeWatch::new(host.cgroups.as_ref())),
@@ -225,7 +231,20 @@ impl Worker {
         if self.runner.next_timeout().is_some_and(|at_ns| at_ns <= boot_ns()) {
             self.runner.inform(self.node.controller());
         }
+        self.serve_waiters();
         self.shedding.shed_if_due();
+    }
+
+    /// Comes after the tick, so that this node's answer to a member follows all that the round has sent.
+    fn serve_waiters(&mut self) {
+        self.waiters.answer(&self.node);
+        if self.waiters.is_quiet_awaited() {
+            self.node.check_quiet(self.state.condition(), boot_ns());
+        }
+        self.startups.check_at_ns = None;
+        let is_starting = || self.startups.is_any_pending(self.inspector.host.cgroups.as_ref(), boot_ns());
+        self.node.answer_quiet_checks(is_starting, boot_ns());
+        self.carry_out();
     }
 
     fn poll_proposal(&mut self) {
@@ -244,6 +263,7 @@ impl Worker {
         let timeouts = [
             self.node.next_timeout(),
             self.shedding.at_ns,
+            self.startups.check_at_ns,
             self.cleanups.iter().map(|(cleaning, _)| cleaning.until_ns).min(),
             self.runner.next_timeout(),
         ];
@@ -304,6 +324,11 @@ impl Worker {
                     self.node.controller_mut(),
                 )));
             }
+            FailoverMessage::Wait { until, reply } => {
+                self.waiters.add(until, reply, boot_ns());
+                // A snapshot needs the revision, also while the mailbox does not get empty.
+                self.waiters.answer(&self.node);
+            }
             FailoverMessage::Sample(reply) => drop(reply.send(self.reporter().sample())),
             FailoverMessage::Inspect { wanted, reply } => {
                 self.inspector.ask_all(wanted, reply, &mut self.node)
@@ -333,7 +358,10 @@ impl Worker {
                     self.runner.answer(id, result, self.node.controller())
                 }
                 NodeOutput::StatusChanged => self.runner.outdate(),
-                NodeOutput::Ended { act, ended } => self.runner.starts.note(&act, Some(ended)),
+                NodeOutput::Ended { act, ended } => {
+                    self.runner.starts.note(&act, Some(ended));
+                    self.startups.note(&act, ended, boot_ns());
+                }
                 NodeOutput::Forget(key) => self.runner.forget(&key, self.node.controller()),
                 NodeOutput::Script { state, script } => self.scripts.notify(state, script),
                 NodeOutput::StartTrack { id, track } => self.scripts.start_track(id, track),

@@ -1,32 +1,37 @@
 //! Publishes one cluster snapshot to all monitoring clients.
 //!
 //! The main loop and the failover thread only copy values. Planning and encoding run here, once per snapshot however many
-//! clients read it. Without clients no snapshot is taken.
+//! clients read it. Without clients no snapshot is taken, and while nothing changes only its measurements are renewed.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringbeat_admin::readiness::ReadinessCache;
+use ringbeat_admin::snapshot::reuse::{self, NodeBasis};
 use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs};
 use ringbeat_admin::stored;
 use ringbeat_cluster::state::Place;
 use ringbeat_control::{
-    ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
+    ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, WaitCondition, code, encode,
 };
 use ringbeat_failover_node::report::FailoverSample;
 use ringbeat_policy::desired::{Desired, Notes};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::control::state;
-use crate::messages::FailoverDoor;
+use crate::messages::{FailoverDoor, FailoverMessage};
 use crate::messages::{StateDoor, StateNow};
 use crate::sys::clock::wall_ns;
 
 /// How long a snapshot is reused if no event arrives.
 const MAX_AGE: Duration = Duration::from_secs(1);
+/// Time alone can change a cluster at rest, as when a failure expires, and nothing announces that unless an action follows. So a
+/// snapshot is built anew after this multiple of its build time, or after `REBUILD_MAX`.
+const REBUILD_FACTOR: u32 = 1000;
+const REBUILD_MAX: Duration = Duration::from_secs(30);
 /// The delay between an event and the snapshot that shows it. Most failovers finish within it, so sampling does not slow them.
 const SETTLE: Duration = Duration::from_millis(100);
 /// The pause after a snapshot is at least this multiple of its build time, which bounds the CPU share in a large cluster.
@@ -52,6 +57,19 @@ pub struct PublishedSnapshot {
 }
 
 impl PublishedSnapshot {
+    fn after(last: Option<&Self>, snapshot: ClusterSnapshot) -> Self {
+        let (revision, serial) = last.map_or((0, 0), |last| {
+            (last.revision + u64::from(snapshot::has_changed(&last.snapshot, &snapshot)), last.serial + 1)
+        });
+        Self {
+            snapshot: Arc::new(snapshot),
+            revision,
+            serial,
+            line: OnceLock::new(),
+            metrics: OnceLock::new(),
+        }
+    }
+
     /// The body of `/metrics`, encoded on first use.
     pub fn metrics(&self) -> Bytes {
         self.metrics.get_or_init(|| snapshot::metrics::encode(Arc::clone(&self.snapshot)).into()).clone()
@@ -99,7 +117,7 @@ impl SnapshotReader {
         self.wait(None).await
     }
 
-    /// The snapshot after `previous`. It is taken after the next event, or when `previous` has expired.
+    /// The snapshot after `previous`. It is taken after the next change, or when `previous` has expired.
     ///
     /// # Errors
     /// The main loop or the failover thread does not answer.
@@ -124,6 +142,14 @@ pub fn channel() -> (SnapshotReader, SnapshotQueue) {
     (SnapshotReader(sender), SnapshotQueue(receiver))
 }
 
+/// What the last snapshot was built from. While that stays, the next one is a copy with new measurements.
+struct Basis {
+    node: NodeBasis,
+    /// The failover thread's.
+    revision: u64,
+    until: Instant,
+}
+
 /// Takes snapshots on demand.
 pub struct SnapshotPublisher {
     events: broadcast::Receiver<Arc<EventRecord>>,
@@ -131,6 +157,10 @@ pub struct SnapshotPublisher {
     failover: FailoverDoor,
     counter: EventCounter,
     last: Option<Arc<PublishedSnapshot>>,
+    /// None after an event, and while the cluster is not at rest.
+    basis: Option<Basis>,
+    /// Gets the failover thread's first change after `last`. Many changes have no event, such as those of attributes.
+    change: Option<oneshot::Receiver<Result<u64, ErrorReply>>>,
     /// The committed version that `last` shows.
     version: Option<Place>,
     /// When `last` stops being current.
@@ -155,6 +185,8 @@ impl SnapshotPublisher {
             failover,
             counter,
             last: None,
+            basis: None,
+            change: None,
             version: None,
             expires: now,
             not_before: now,
@@ -181,10 +213,9 @@ impl SnapshotPublisher {
                         Err(RecvError::Lagged(missed)) => self.counter.miss(missed),
                         Err(RecvError::Closed) => return,
                     }
-                    self.expires = Instant::now();
-                    self.not_before = self.not_before.max(self.expires + SETTLE);
-                    settled = Some(self.expires + SETTLE);
+                    settled = Some(self.outdate());
                 }
+                Some(_) = async { Some(self.change.as_mut()?.await) } => settled = Some(self.outdate()),
                 () = sleep_until(settled.unwrap_or(due)), if settled.is_some() || !waiters.is_empty() => {
                     settled = None;
                     self.count_events();
@@ -212,6 +243,13 @@ impl SnapshotPublisher {
         }
     }
 
+    /// Expires the last snapshot, and returns when the change will have settled.
+    fn outdate(&mut self) -> Instant {
+        (self.expires, self.basis, self.change) = (Instant::now(), None, None);
+        self.not_before = self.not_before.max(self.expires + SETTLE);
+        self.expires + SETTLE
+    }
+
     fn count_events(&mut self) {
         loop {
             match self.events.try_recv() {
@@ -219,6 +257,7 @@ impl SnapshotPublisher {
                 Err(TryRecvError::Lagged(missed)) => self.counter.miss(missed),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => return,
             }
+            self.basis = None;
         }
     }
 
@@ -234,11 +273,29 @@ impl SnapshotPublisher {
     }
 
     async fn build(&mut self, sample: impl Future<Output = Result<NodeSample, ErrorReply>>) -> Answer {
-        let deadline = Instant::now() + SAMPLE_TIMEOUT;
+        let began = Instant::now();
+        let deadline = began + SAMPLE_TIMEOUT;
         let silent =
             |thread| ErrorReply::new(code::INTERNAL, format!("the daemon's {thread} does not answer"));
-        let mut node = timeout(SAMPLE_TIMEOUT, sample).await.map_err(|_| silent("main loop"))??;
-        let failover = tokio::time::timeout_at(deadline, self.failover.sample()).await;
+        let mut node = timeout_at(deadline, sample).await.map_err(|_| silent("main loop"))??;
+        // Before the failover thread's sample, so that a change in between causes another snapshot.
+        let revision = timeout_at(deadline, self.failover.wait(WaitCondition::Change { after: None })).await;
+        let revision: u64 = revision.map_err(|_| silent("failover thread"))??;
+        if self.change.is_none() {
+            let (reply, change) = oneshot::channel();
+            let until = WaitCondition::Change { after: Some(revision) };
+            self.failover.tell(FailoverMessage::Wait { until, reply });
+            self.change = Some(change);
+        }
+        let node_basis = NodeBasis::of(&node, &state::summary(&self.state.now()));
+        self.basis
+            .take_if(|basis| basis.revision != revision || basis.until <= began || basis.node != node_basis);
+        if let Some(last) = self.last.as_deref().filter(|_| self.basis.is_some()) {
+            let snapshot = reuse::renew(&last.snapshot, node, wall_ns() / 1_000_000);
+            return Ok(Arc::new(PublishedSnapshot::after(Some(last), snapshot)));
+        }
+
+        let failover = timeout_at(deadline, self.failover.sample()).await;
         let FailoverSample { report, fencing_error, desired, status, facts, operations } =
             failover.ok().flatten().ok_or_else(|| silent("failover thread"))?;
         node.operations.extend(operations);
@@ -269,14 +326,14 @@ impl SnapshotPublisher {
                 facts,
             };
             let snapshot = snapshot::build(inputs, &mut readiness);
-            let (revision, serial) = last.map_or((0, 0), |last| {
-                (last.revision + u64::from(snapshot::has_changed(&last.snapshot, &snapshot)), last.serial + 1)
-            });
-            let (snapshot, line, metrics) = (Arc::new(snapshot), OnceLock::new(), OnceLock::new());
-            (PublishedSnapshot { snapshot, revision, serial, line, metrics }, unconfirmed, readiness)
+            (PublishedSnapshot::after(last.as_deref(), snapshot), unconfirmed, readiness)
         });
         let (published, unconfirmed, readiness) =
             built.await.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?;
+        if reuse::is_at_rest(&published.snapshot) && !readiness.is_behind() {
+            let until = began + (began.elapsed() * REBUILD_FACTOR).min(REBUILD_MAX);
+            self.basis = Some(Basis { node: node_basis, revision, until });
+        }
         (self.unconfirmed, self.readiness) = (unconfirmed, readiness);
         Ok(Arc::new(published))
     }

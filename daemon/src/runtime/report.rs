@@ -77,6 +77,8 @@ pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>
             "the main loop does not serve the cluster configuration",
         )),
         Request::Failover
+        | Request::Updates
+        | Request::Wait { .. }
         | Request::Inspect { .. }
         | Request::Cleanup { .. }
         | Request::Fence { .. }

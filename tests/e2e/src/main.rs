@@ -116,6 +116,7 @@ mod unmoved;
 mod upgrade;
 mod validation;
 mod views;
+mod waits;
 mod witness;
 
 use std::time::Duration;
@@ -345,6 +346,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         validation::TESTS,
         beside_pacemaker::TESTS,
         monitoring::TESTS,
+        waits::TESTS,
         bench::TESTS,
         bench_crash::TESTS,
         bench_crash_databases::TESTS,

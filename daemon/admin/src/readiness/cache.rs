@@ -30,6 +30,12 @@ impl ReadinessCache {
         Self { is_unlimited: true, ..Self::default() }
     }
 
+    /// Whether the budget has left a forecast missing or out of date.
+    pub fn is_behind(&self) -> bool {
+        let made = |node: &str| self.forecasts.get(node).map(|(at, _)| *at);
+        self.inputs.3.losses.iter().any(|loss| made(&loss.node) < self.changed)
+    }
+
     /// The forecasts in the order of the members. One that the budget has never allowed for is missing.
     pub fn update(
         &mut self,

@@ -4,6 +4,7 @@ mod checks;
 mod event_counter;
 pub mod metrics;
 mod problems;
+pub mod reuse;
 pub mod witness;
 
 use std::collections::BTreeMap;
@@ -216,6 +217,9 @@ pub fn has_changed(old: &ClusterSnapshot, new: &ClusterSnapshot) -> bool {
             != (&other.state, &other.coordinator, &other.resources)
         || (&one.failed_actions, &one.fencings) != (&other.failed_actions, &other.fencings)
         || one.fence_devices != other.fence_devices
+        || (one.known, &one.stale, &one.error) != (other.known, &other.stale, &other.error)
+        || (&old.tracks, &old.pings, &old.claims) != (&new.tracks, &new.pings, &new.claims)
+        || (&old.restarts, &old.hooks) != (&new.restarts, &new.hooks)
         || actions(one) != actions(other)
         || links(old) != links(new)
 }

@@ -18,6 +18,7 @@ mod stats;
 mod status;
 mod status_details;
 mod test_session;
+mod wait;
 
 pub use datapath::{BondReport, DatapathHook, DatapathReason, DatapathReport};
 pub use discovery::{DiscoveredNodeReport, DiscoveryReport, DiscoveryStep};
@@ -52,6 +53,7 @@ pub use test_session::{
     TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS, TEST_PROBES_PER_SECOND_MAX, TestLinkReport, TestReport, TestSample,
     TestStep, TestTarget, TestTargetReport,
 };
+pub use wait::{LiveReadings, SnapshotUpdate, UnchangedLine, WAIT_KEEPALIVE, WaitCondition, WaitReport};
 
 /// Names the variants of an enum as serde does in `snake_case`, for text.
 macro_rules! named {

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! byte 0   33        byte 1   version, 1        byte 2   kind: 0 validate, 1 answer, 2 health, 3 node check, 4 history, 5 reload,
-//!                                                            6 measure, 7 takeover, 8 start test
+//!                                                            6 measure, 7 takeover, 8 start test, 9 quiet
 //! request  number (8), then the fields of its `MemberRequest`; kinds from 6 on need version 9 of the ring
 //! answer   slot of who has asked, number (8), then a list of findings
 //! health   unasked: what the sender reports of its failures and fence devices, opaque to this machine
@@ -168,6 +168,11 @@ impl Inspection {
         self.outputs.push_back(Output::Submit { bytes: bytes.freeze() });
         self.tell_ended(now_ns);
         Some(self.last)
+    }
+
+    /// Gives an open question up. It gets no [`Output::Answer`].
+    pub fn withdraw(&mut self, number: u64) {
+        self.open.remove(&number);
     }
 
     /// Takes one input.

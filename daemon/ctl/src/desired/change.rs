@@ -4,7 +4,6 @@
 //! If somebody else was faster, the edit is made anew on what they have left. With `--wait` the command comes back when the
 //! cluster has nothing left to do. Deliberately not here: what is edited, see [`edits`](ringbeat_admin::edits).
 
-use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
@@ -36,7 +35,7 @@ use serde::Serialize;
 use super::aim::{Aim, Obstacle, failed_instances};
 use super::{STORED, current, invalid, parse_edited, parse_stored, removal, survivor};
 use crate::advice;
-use crate::cluster::{Cluster, POLL_INTERVAL};
+use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
@@ -44,6 +43,7 @@ use crate::overview::{Row, mark_failing, rows};
 use crate::poll;
 use crate::render;
 use crate::table::Screen;
+use crate::wait::Trigger;
 
 /// So often an edit is made anew because somebody else was faster.
 const TRIES_MAX: usize = 8;
@@ -474,7 +474,8 @@ impl Outcome {
         if idle && lacks_primary(&view) {
             cluster.output.progress("waiting for a promotion");
             let rest = || patience.0.saturating_sub(since.elapsed());
-            cluster.wait_until(PROMOTION_WAIT.min(rest()), |view| Ok(!lacks_primary(view)))?;
+            cluster
+                .wait_until(Trigger::Change, PROMOTION_WAIT.min(rest()), |view| Ok(!lacks_primary(view)))?;
             (idle, view) = wait(cluster, version, Span(rest()))?;
         }
         let mut desired = view.desired()?.clone();
@@ -518,14 +519,8 @@ pub(crate) fn wait(
     version: Option<&str>,
     patience: Span,
 ) -> Result<(bool, ClusterView), Failure> {
-    let mut timeout = patience.0;
-    if version.is_none() {
-        // No version shows that the cluster has begun, so give it time to.
-        thread::sleep(POLL_INTERVAL);
-        timeout = timeout.saturating_sub(POLL_INTERVAL);
-    }
-    let mut awaited_tracks = false;
-    let result = cluster.wait_until(timeout, |view| {
+    let mut awaits_tracks = false;
+    let result = cluster.wait_until(Trigger::Quiet, patience.0, |view| {
         view.refuse_witness()?;
         // Between the stop and the start of a restart, nothing is planned.
         let is_restarting = view
@@ -533,19 +528,16 @@ pub(crate) fn wait(
             .operations
             .iter()
             .any(|operation| operation.holds_resources && operation.resource.is_some());
-        let is_idle = view.has_loaded(version) && !is_restarting && view.phase().is_settled();
-        let awaits_tracks = is_idle && has_pending_tracks(view);
-        // The plan follows the last result of a track, so that takes one more round.
-        let is_done = is_idle && !awaits_tracks && !awaited_tracks;
-        if is_idle {
-            awaited_tracks = awaits_tracks;
+        if !view.has_loaded(version) || is_restarting || !view.phase().is_settled() {
+            cluster.output.progress(&doing(view));
+            return Ok(false);
         }
+        // The plan follows the last result of a track, so that takes one more round.
+        let awaited_tracks: bool = std::mem::replace(&mut awaits_tracks, has_pending_tracks(view));
         if awaits_tracks {
             cluster.output.progress("waiting for tracked checks");
-        } else if !is_done {
-            cluster.output.progress(&doing(view));
         }
-        Ok(is_done)
+        Ok(!awaits_tracks && !awaited_tracks)
     })?;
     cluster.output.progress("");
     Ok(result)

@@ -7,9 +7,9 @@ use ringbeat_control::admin::{AdminAction, OperationReport};
 use ringbeat_control::text::printable;
 use ringbeat_control::{ClientError, FencingOutcome, FencingReport, StoreState};
 
-use crate::cluster::{Cluster, POLL_INTERVAL};
+use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::poll;
+use crate::wait::{self, Trigger};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The first of them may have begun with the stored devices.
@@ -32,7 +32,8 @@ pub(super) fn fence_with(cluster: &Cluster<'_>, peer: &str, text: &str) -> Resul
         .narrate(|_| format!("fencing {peer} with the changed devices; the change is stored after that\n"));
     let mut failures = Vec::<FencingReport>::new();
     let mut is_settled = false;
-    poll::until::<Failure>(TIMEOUT, POLL_INTERVAL, || {
+    wait::until(cluster, Trigger::Change, TIMEOUT, || {
+        client = cluster.client()?;
         is_settled = client.state(None)?.standing == StoreState::Settled;
         if is_settled {
             return Ok(true);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::Args;
 use ringbeat_admin::snapshot::{has_changed, witness};
 use ringbeat_control::admin::AdminAction;
-use ringbeat_control::{Client, ClientError, ClusterSnapshot, HealthLevel, code};
+use ringbeat_control::{Client, ClientError, ClusterSnapshot, HealthLevel, SnapshotUpdate};
 use serde::Serialize;
 use serde_json::json;
 
@@ -23,6 +23,7 @@ use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Output};
+use crate::wait::is_temporary;
 
 /// The pause between attempts to reach the daemon.
 pub(crate) const RECONNECT: Duration = Duration::from_millis(250);
@@ -77,11 +78,6 @@ fn once(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     })
 }
 
-/// Whether another attempt can succeed: the daemon is down, restarting or overloaded.
-fn is_temporary(error: &ClientError) -> bool {
-    error.is_unreachable() || [code::BUSY, code::INTERNAL].contains(&error.code())
-}
-
 fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let output = cluster.output;
     if output.is_text() && crate::terminal::is_interactive() {
@@ -92,34 +88,10 @@ fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
         }
         return screen::run(cluster).map(|()| Exit::Fine);
     }
-    // The last thing printed, so that a pipe gets only changes.
-    let mut shown: Option<ClusterSnapshot> = None;
     let (mut is_outage_shown, mut labels) = (false, AddressLabels::default());
     loop {
         let error = match Client::connect(cluster.socket) {
-            Ok(client) => {
-                let mut last_error = ClientError::Closed;
-                for snapshot in client.follow_snapshots() {
-                    let snapshot = match snapshot {
-                        Ok(snapshot) => snapshot,
-                        Err(error) => {
-                            last_error = error;
-                            break;
-                        }
-                    };
-                    let size = terminal_size().filter(|_| output.is_text());
-                    if size.is_some() || shown.as_ref().is_none_or(|shown| has_changed(shown, &snapshot)) {
-                        show(
-                            output,
-                            &snapshot,
-                            || Page::of(&labels.add(cluster, &snapshot), size.map(|(_, rows)| rows)),
-                            size,
-                        )?;
-                    }
-                    (shown, is_outage_shown) = (Some(snapshot), false);
-                }
-                last_error
-            }
+            Ok(client) => print_updates(cluster, client, &mut labels, &mut is_outage_shown)?,
             Err(error) => error,
         };
         if !is_temporary(&error) {
@@ -134,9 +106,51 @@ fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
                 size,
             )?;
         }
-        (shown, is_outage_shown) = (None, true);
+        is_outage_shown = true;
         thread::sleep(RECONNECT);
     }
+}
+
+/// Prints until the connection ends, and returns why it did. A pipe gets only changes, and a terminal also the time.
+fn print_updates(
+    cluster: &Cluster<'_>,
+    client: Client,
+    labels: &mut AddressLabels,
+    is_outage_shown: &mut bool,
+) -> Result<ClientError, Failure> {
+    let mut last: Option<Box<ClusterSnapshot>> = None;
+    // What the terminal shows, and its rows at that time.
+    let mut fitted: Option<(Page, Option<usize>)> = None;
+    for update in client.follow_updates() {
+        let is_news: bool = match update {
+            Ok(SnapshotUpdate::Changed(snapshot)) => {
+                // A daemon of release 0.5.0 also repeats whole snapshots.
+                let is_news: bool = last.as_ref().is_none_or(|last| has_changed(last, &snapshot));
+                (last, fitted) = (Some(snapshot), None);
+                is_news
+            }
+            Ok(SnapshotUpdate::Unchanged(readings)) => {
+                if let Some(snapshot) = &mut last {
+                    readings.apply(snapshot);
+                }
+                false
+            }
+            Err(error) => return Ok(error),
+        };
+        *is_outage_shown = false;
+        let size = terminal_size().filter(|_| cluster.output.is_text());
+        let Some(snapshot) = last.as_deref().filter(|_| is_news || size.is_some()) else { continue };
+        let page = || {
+            let rows: Option<usize> = size.map(|(_, rows)| rows);
+            fitted.take_if(|(_, known)| *known != rows);
+            let (page, _) =
+                fitted.get_or_insert_with(|| (Page::of(&labels.add(cluster, snapshot), rows), rows));
+            page.renew_head(snapshot);
+            page.clone()
+        };
+        show(cluster.output, snapshot, page, size)?;
+    }
+    Ok(ClientError::Closed)
 }
 
 /// Prints one update. A page escapes its own text, and its cursor movements must stay as they are.

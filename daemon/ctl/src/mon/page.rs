@@ -17,9 +17,11 @@ const DATE_TIME: &str = "%Y-%m-%d %H:%M:%S";
 const FENCINGS_SHOWN: usize = 3;
 
 /// Lines of coloured text without control characters.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Page {
     lines: Vec<Vec<Toned>>,
+    /// How many of them belong to the [head](Self::head).
+    head_lines: usize,
 }
 
 fn plain(text: impl Into<String>) -> Toned {
@@ -46,6 +48,23 @@ impl Page {
         page
     }
 
+    /// The lines above the resources. They have all times and measurements.
+    pub(super) fn head(snapshot: &ClusterSnapshot) -> Self {
+        let mut page = Self::default();
+        page.summary(snapshot);
+        page.nodes(snapshot);
+        page.links(snapshot);
+        page.head_lines = page.lines.len();
+        page
+    }
+
+    /// Writes the head anew, for the same snapshot with later readings.
+    pub(super) fn renew_head(&mut self, snapshot: &ClusterSnapshot) {
+        let head = Self::head(snapshot);
+        self.lines.splice(..self.head_lines, head.lines);
+        self.head_lines = head.head_lines;
+    }
+
     /// The page when the daemon gives no snapshot.
     pub(super) fn unknown(failure: &Failure) -> Self {
         let mut page = Self::default();
@@ -56,11 +75,14 @@ impl Page {
 
     pub(super) fn reconnecting(mut self) -> Self {
         self.push([plain("Reconnecting; press Ctrl-C to quit.")]);
+        self.head_lines = self.lines.len();
         self
     }
 
-    pub(super) fn rows(self) -> Vec<Row> {
-        self.lines.into_iter().map(Row::from_iter).collect()
+    /// The head, and the rest.
+    pub(super) fn rows(self) -> (Vec<Row>, Vec<Row>) {
+        let mut lines = self.lines.into_iter().map(Row::from_iter);
+        (lines.by_ref().take(self.head_lines).collect(), lines.collect())
     }
 
     /// Every line in full.
@@ -94,10 +116,7 @@ impl Page {
     }
 
     fn build(snapshot: &ClusterSnapshot, healthy_max: usize) -> Self {
-        let mut page = Self::default();
-        page.summary(snapshot);
-        page.nodes(snapshot);
-        page.links(snapshot);
+        let mut page = Self::head(snapshot);
         page.resources(snapshot, healthy_max);
         page.checks(snapshot);
         page.restarts(snapshot);

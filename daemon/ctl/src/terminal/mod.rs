@@ -90,10 +90,20 @@ pub(crate) struct Pager {
 impl Pager {
     pub(crate) fn rows(&mut self, text: &[Row], keys: &str, width: usize, height: usize) -> Vec<Row> {
         let all: Vec<Row> = text.iter().flat_map(|row| row.wrapped(width)).collect();
-        let total: usize = all.len();
+        self.window(all.iter(), keys, height)
+    }
+
+    /// The same for text that is wrapped already.
+    pub(crate) fn window<'a>(
+        &mut self,
+        all: impl Iterator<Item = &'a Row> + Clone,
+        keys: &str,
+        height: usize,
+    ) -> Vec<Row> {
+        let total: usize = all.clone().count();
         self.page = height.saturating_sub(1);
         self.offset = self.offset.min(total.saturating_sub(self.page));
-        let mut rows: Vec<Row> = all.into_iter().skip(self.offset).take(self.page).collect();
+        let mut rows: Vec<Row> = all.skip(self.offset).take(self.page).cloned().collect();
         let position: String = format!(
             "   lines {}-{} of {total}: Up/Down/PgUp/PgDn scroll",
             self.offset + 1,

@@ -99,14 +99,18 @@ fn footer(model: &TopModel) -> Row {
 }
 
 fn panes(model: &mut TopModel, width: usize, height: usize) -> Vec<Row> {
-    let mut contents: [PaneContent; 4] = [
-        matrix::pane(model, width),
-        margins::pane(model, width),
-        lists::resources(model),
-        lists::events(model, width),
-    ];
+    // A filter searches the whole message of an event.
+    let event_width: Option<usize> = model.filter.is_empty().then_some(width);
+    let events: PaneContent = match model.event_pane.take() {
+        Some((known, events)) if known == event_width => events,
+        _ => lists::events(model, event_width),
+    };
+    let resources: PaneContent = model.resource_pane.take().unwrap_or_else(|| lists::resources(model));
+    (model.resource_pane, model.event_pane) = (Some(resources.clone()), Some((event_width, events.clone())));
+    let mut contents: [PaneContent; 4] =
+        [matrix::pane(model, width), margins::pane(model, width), resources, events];
     let filter: String = model.filter.to_lowercase();
-    for content in &mut contents {
+    for content in contents.iter_mut().filter(|_| !filter.is_empty()) {
         content.entries.retain(|entry| entry.row.text().to_lowercase().contains(&filter));
     }
     let rooms: [Option<usize>; 4] = share(&contents, model.focus, model.is_zoomed, height);

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use ringbeat_admin::measure::{NodeHearing, NodeHistory};
-use ringbeat_control::{Client, ClientError, MeasureRequest};
+use ringbeat_control::{Client, ClientError, MeasureRequest, SnapshotUpdate};
 
 use super::model::{ClusterNews, EVENTS_KEPT, Job, News};
 use crate::cluster::Cluster;
@@ -18,8 +18,6 @@ use crate::mon::RECONNECT;
 use crate::mon::addresses::AddressLabels;
 use crate::terminal::Feed;
 
-/// The daemon renews its snapshot once a second, so this gets each one.
-const SNAPSHOT_POLL: Duration = Duration::from_millis(500);
 /// The meters sample once a second.
 const METER_POLL: Duration = Duration::from_secs(1);
 
@@ -36,7 +34,7 @@ impl Feeds {
         let [snapshots, events, matrix, history] = [(); 4].map(|()| cluster.socket.to_owned());
         let (wishes, wanted) = channel();
         feed.spawn(move |feed| {
-            poll_snapshots(&Cluster { config: &config, socket: &snapshots, output }, &feed)
+            follow_snapshots(&Cluster { config: &config, socket: &snapshots, output }, &feed)
         })?;
         feed.spawn(|feed| tick(&feed))?;
         feed.spawn(move |feed| follow_events(&events, &feed))?;
@@ -79,16 +77,26 @@ impl Feeds {
     }
 }
 
-fn poll_snapshots(cluster: &Cluster<'_>, feed: &Feed<News>) -> Option<()> {
+fn follow_snapshots(cluster: &Cluster<'_>, feed: &Feed<News>) -> Option<()> {
     let mut labels = AddressLabels::default();
-    let mut fetch = || {
-        let mut client: Client = Client::connect(cluster.socket)?;
-        let snapshot = client.snapshot()?;
-        Ok::<_, ClientError>(ClusterNews { addresses: labels.current(cluster, &snapshot).clone(), snapshot })
-    };
+    let failed = |error: ClientError| News::Cluster(Err(Failure::from(error).message()));
     loop {
-        feed.send(News::Cluster(fetch().map(Box::new).map_err(|error| Failure::from(error).message())))?;
-        thread::sleep(SNAPSHOT_POLL);
+        match Client::connect(cluster.socket) {
+            Ok(client) => {
+                for update in client.follow_updates() {
+                    feed.send(match update {
+                        Ok(SnapshotUpdate::Changed(snapshot)) => {
+                            let addresses = labels.current(cluster, &snapshot).clone();
+                            News::Cluster(Ok(Box::new(ClusterNews { snapshot: *snapshot, addresses })))
+                        }
+                        Ok(SnapshotUpdate::Unchanged(readings)) => News::Readings(readings),
+                        Err(error) => failed(error),
+                    })?;
+                }
+            }
+            Err(error) => feed.send(failed(error))?,
+        }
+        thread::sleep(RECONNECT);
     }
 }
 
@@ -99,7 +107,7 @@ fn tick(feed: &Feed<News>) -> Option<()> {
     }
 }
 
-/// `poll_snapshots` reports errors.
+/// `follow_snapshots` reports errors.
 fn follow_events(socket: &Path, feed: &Feed<News>) -> Option<()> {
     loop {
         let events = Client::connect(socket).and_then(|client| client.follow(None, Some(EVENTS_KEPT as u32)));

@@ -1,5 +1,7 @@
 //! The panes of the resources and of the events.
 
+use std::rc::Rc;
+
 use ringbeat_control::{AddressReport, EventRecord, InstanceState, ResourceSnapshot, Severity};
 use unicode_width::UnicodeWidthStr as _;
 
@@ -78,8 +80,8 @@ pub(super) fn resources(model: &TopModel) -> PaneContent {
             row: label(name, kind).with(state),
         }
     });
-    let entries: Vec<Entry> =
-        resources.iter().map(of_resource).chain(configured.iter().map(of_address)).chain(checks).collect();
+    let entries = resources.iter().map(of_resource).chain(configured.iter().map(of_address)).chain(checks);
+    let entries: Vec<Rc<Entry>> = entries.map(Rc::new).collect();
     let title: String = match &snapshot.failover.stale {
         _ if entries.is_empty() => format!("Resources: {}", words::no_resources(snapshot)),
         Some(_) => "Resources and checks: last known state".to_owned(),
@@ -88,15 +90,15 @@ pub(super) fn resources(model: &TopModel) -> PaneContent {
     PaneContent { title, entries, ..PaneContent::default() }
 }
 
-pub(super) fn events(model: &TopModel, width: usize) -> PaneContent {
+/// Without a width, no message is shortened.
+pub(super) fn events(model: &TopModel, width: Option<usize>) -> PaneContent {
     let entry = |event: &EventRecord| {
         let time_ms: u64 =
             event.wall.parse::<jiff::Timestamp>().unwrap_or_default().as_millisecond().unsigned_abs();
         let tone: Tone = if event.severity() == Severity::Warning { Tone::Warning } else { Tone::Plain };
         let (time, mut message): (String, String) =
             (words::local_time(time_ms, "%H:%M:%S%.3f "), event.message().to_string());
-        // A filter searches the whole message.
-        if model.filter.is_empty() {
+        if let Some(width) = width {
             message = shortened(&message, width.saturating_sub(1 + time.len()));
         }
         let resource: Option<String> =
@@ -110,7 +112,7 @@ pub(super) fn events(model: &TopModel, width: usize) -> PaneContent {
     };
     PaneContent {
         title: "Events, newest first".to_owned(),
-        entries: model.events.iter().map(entry).collect(),
+        entries: model.events.iter().map(entry).map(Rc::new).collect(),
         ..PaneContent::default()
     }
 }

@@ -1,5 +1,7 @@
 //! The pane of the links: one node's margins to the timeout, now and over time.
 
+use std::rc::Rc;
+
 use ringbeat_admin::measure::{EdgeHistory, Hearing, NodeHistory, PLOT_LEVELS};
 use ringbeat_control::{HistorySpan, MeasureRequest};
 use unicode_width::UnicodeWidthStr as _;
@@ -63,7 +65,7 @@ pub(super) fn pane(model: &mut TopModel, width: usize) -> PaneContent {
             span_name(*span)
         ),
         head: vec![Row::of(format!("{:names$}{FIGURES}{}", "LINK PEER", axis(*span, plotted)))],
-        entries: edges.iter().map(entry).collect(),
+        entries: edges.iter().map(entry).map(Rc::new).collect(),
         foot: Vec::new(),
     }
 }

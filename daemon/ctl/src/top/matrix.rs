@@ -1,5 +1,7 @@
 //! The pane of the nodes: how each node hears each other one on each link.
 
+use std::rc::Rc;
+
 use ringbeat_admin::measure::{Hearing, LinkHearing, PeerHearing};
 use ringbeat_control::NodeSnapshot;
 use ringbeat_health::watch::LOSSY_PERMILLE;
@@ -254,7 +256,7 @@ pub(super) fn pane(model: &TopModel, width: usize) -> PaneContent {
     PaneContent {
         title,
         head: head(&matrix, form, &titles, label),
-        entries: nodes.iter().enumerate().map(entry).collect(),
+        entries: nodes.iter().enumerate().map(entry).map(Rc::new).collect(),
         foot: if faults.is_empty() { Vec::new() } else { vec![fault_line(&faults, width)] },
     }
 }

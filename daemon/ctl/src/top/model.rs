@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use ringbeat_admin::measure::{NodeHearing, NodeHistory};
-use ringbeat_control::{ClusterSnapshot, EventRecord, HistorySpan, MeasureRequest};
+use ringbeat_control::{ClusterSnapshot, EventRecord, HistorySpan, LiveReadings, MeasureRequest};
 
 use crate::terminal::{Pager, Row};
 
@@ -22,6 +23,8 @@ pub(super) struct ClusterNews {
 pub(super) enum News {
     /// Or why there is none.
     Cluster(Result<Box<ClusterNews>, String>),
+    /// The last snapshot still holds.
+    Readings(Box<LiveReadings>),
     /// A second has passed.
     Tick,
     /// A stream begins with the events that the daemon has kept.
@@ -70,18 +73,18 @@ pub(super) struct Entry {
 }
 
 /// What a pane would show if it had the room.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct PaneContent {
     pub(super) title: String,
     pub(super) head: Vec<Row>,
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<Rc<Entry>>,
     pub(super) foot: Vec<Row>,
 }
 
 /// A pane as it was last drawn.
 #[derive(Debug, Default)]
 pub(super) struct PaneState {
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<Rc<Entry>>,
     /// The key of the selected entry; none for the first.
     pub(super) selected: Option<String>,
     /// The first visible entry, and how many fit.
@@ -149,6 +152,9 @@ pub(super) struct TopModel {
     pub(super) history: Option<(MeasureRequest, Option<NodeHistory>)>,
     /// Newest first.
     pub(super) events: VecDeque<EventRecord>,
+    /// The two long panes, until their source changes. That of the events is made for a width, or for none during a filter.
+    pub(super) resource_pane: Option<PaneContent>,
+    pub(super) event_pane: Option<(Option<usize>, PaneContent)>,
     pub(super) focus: Pane,
     pub(super) panes: [PaneState; 4],
     /// Only the pane with the focus is shown.
@@ -179,6 +185,8 @@ impl TopModel {
             matrix: BTreeMap::new(),
             history: None,
             events: VecDeque::new(),
+            resource_pane: None,
+            event_pane: None,
             focus: Pane::Nodes,
             panes,
             is_zoomed: false,
@@ -196,7 +204,14 @@ impl TopModel {
 
     pub(super) fn take(&mut self, news: News) {
         match news {
-            News::Cluster(Ok(cluster)) => (self.cluster, self.error, self.age_seconds) = (*cluster, None, 0),
+            News::Cluster(Ok(cluster)) => {
+                (self.cluster, self.resource_pane) = (*cluster, None);
+                (self.error, self.age_seconds) = (None, 0);
+            }
+            News::Readings(readings) => {
+                readings.apply(&mut self.cluster.snapshot);
+                (self.error, self.age_seconds) = (None, 0);
+            }
             News::Tick => {
                 self.age_seconds = self.age_seconds.saturating_add(1);
                 if self.age_seconds >= STALE_SECONDS {
@@ -207,6 +222,7 @@ impl TopModel {
             News::Event { event, is_first } => {
                 self.events.truncate(if is_first { 0 } else { EVENTS_KEPT - 1 });
                 self.events.push_front(*event);
+                self.event_pane = None;
             }
             News::Matrix(matrix) => self.matrix = matrix,
             News::History(request, history) => self.history = Some((request, history)),

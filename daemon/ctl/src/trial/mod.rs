@@ -23,6 +23,7 @@ use crate::desired::{self, STORED, invalid};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::poll;
+use crate::wait::Trigger;
 
 const STOP_REASON: &str = "cluster trial --stop";
 /// For all nodes to report.
@@ -94,7 +95,7 @@ fn begin(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<(), Failu
     let began = Instant::now();
     wait(&cluster, applied.version.as_deref(), TIMEOUT)?;
     std::thread::sleep(CHECK_TIME.saturating_sub(began.elapsed()));
-    cluster.wait_until(TIMEOUT.0.saturating_sub(began.elapsed()), |view| {
+    cluster.wait_until(Trigger::Change, TIMEOUT.0.saturating_sub(began.elapsed()), |view| {
         let desired = view.desired()?;
         Ok(!view.known_status()?.nodes.iter().any(|node| awaits_checks(desired, node)))
     })?;

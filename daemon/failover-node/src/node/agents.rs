@@ -209,11 +209,12 @@ impl FailoverNode {
                 let ended: Ended = if is_killed { Ended::Stopped } else { ended_by(outcome.code) };
                 self.feed(Input::Changed { key, ended, reason: outcome.reason }.into());
             }
-            JobOwner::Device(id) => self.feed(ControllerInput::DeviceAnswered {
-                id,
-                answer: outcomes::device_answer(&outcome),
-                reason: outcome.reason,
-            }),
+            JobOwner::Device(id) => {
+                // The result of a power-on stays on this node.
+                self.revision += 1;
+                let answer = outcomes::device_answer(&outcome);
+                self.feed(ControllerInput::DeviceAnswered { id, answer, reason: outcome.reason })
+            }
             JobOwner::DeviceTest(id) => {
                 self.health.note_test(&Outcome { id, ..outcome }, self.now_ns, self.wall_ms())
             }

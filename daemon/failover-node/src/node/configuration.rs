@@ -45,6 +45,7 @@ impl FailoverNode {
     pub fn commit(&mut self, entry: &Arc<Entry>, reading: Reading, stored: StoredHistory<'_>, now_ns: u64) {
         self.now_ns = now_ns;
         self.committed = Some(Arc::clone(entry));
+        self.revision += 1;
         self.outputs.push_back(NodeOutput::StatusChanged);
         let loaded: LoadedConfiguration = self.load(entry, reading, stored);
         self.feed(ControllerInput::Committed(loaded));
@@ -95,6 +96,6 @@ impl FailoverNode {
     }
 }
 
-fn version_of(entry: &Entry) -> Version {
+pub(super) fn version_of(entry: &Entry) -> Version {
     Version { view: entry.version.view, index: entry.version.index }
 }

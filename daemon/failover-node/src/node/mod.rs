@@ -6,28 +6,30 @@ mod configuration;
 mod interface;
 mod jobs;
 mod questions;
+mod quiet;
 mod takeover;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringbeat_cluster::state::Entry;
+use ringbeat_cluster::state::{Entry, Standing};
 use ringbeat_control::{ActionMotive, Event, NodeBuild};
 use ringbeat_core::failover::Ended;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::{Check, ClaimEvent, Config, Controller, ControllerInput, Output};
-use ringbeat_core::node::messages::{ToController, ToReplication};
+use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::restart::RestartState;
 
 pub use self::configuration::{Reading, StoredHistory};
 pub use self::interface::{NodeInput, NodeOutput};
 pub use self::jobs::{JobOwner, JobTable};
+use self::quiet::QuietCheck;
 pub use self::takeover::EngineOrder;
 use self::takeover::TakeoverPart;
 use crate::descriptions::Descriptions;
-use crate::health::Health;
+use crate::health::{Health, Obstacles};
 use crate::looks::Looks;
 use crate::orders::ping_order;
 use crate::report::Reporter;
@@ -46,6 +48,11 @@ pub struct FailoverNode {
     takeover: TakeoverPart,
     inspection: Inspection,
     looks: Looks,
+    quiet: QuietCheck,
+    /// See [`Self::revision`].
+    revision: u64,
+    /// That of the last round.
+    store_standing: Standing,
     /// The last configuration that the controller was given, and why this build cannot apply it.
     committed: Option<Arc<Entry>>,
     read_error: Option<String>,
@@ -68,6 +75,9 @@ impl FailoverNode {
             trial: TrialWatch::default(),
             takeover: TakeoverPart::new(mutation),
             looks: Looks::default(),
+            quiet: QuietCheck::default(),
+            revision: 0,
+            store_standing: Standing::Apart,
             committed: None,
             read_error: None,
             now_ns: 0,
@@ -82,6 +92,9 @@ impl FailoverNode {
         match input {
             NodeInput::Round { store, wall_ns } => {
                 self.wall_ahead_ns = wall_ns.saturating_sub(now_ns);
+                if std::mem::replace(&mut self.store_standing, store.standing) != store.standing {
+                    self.revision += 1;
+                }
                 self.feed(ControllerInput::Round { store, wall_ns });
             }
             NodeInput::Message(message) => self.receive(message),
@@ -116,7 +129,11 @@ impl FailoverNode {
             NodeInput::ProposalEnded { from, result } => {
                 self.feed(ControllerInput::ProposalEnded { from, result })
             }
-            NodeInput::Obstacles(obstacles) => self.health.set_obstacles(obstacles, now_ns, self.wall_ms()),
+            NodeInput::Obstacles(obstacles) => {
+                // This node shows its own faults before they have passed the ring.
+                self.revision += u64::from(matches!(obstacles, Obstacles::Faults(..)));
+                self.health.set_obstacles(obstacles, now_ns, self.wall_ms())
+            }
             NodeInput::Observed(found) => {
                 self.trial.observe(found, &mut self.health, &mut self.controller, now_ns)
             }
@@ -153,6 +170,7 @@ impl FailoverNode {
             self.inspection.next_timeout(),
             self.health.next_timeout(),
             self.looks.next_timeout(),
+            self.quiet.next_timeout(self.now_ns),
             self.takeover.poll_at_ns,
         ]
         .into_iter()
@@ -175,11 +193,15 @@ impl FailoverNode {
             // An open question ends with its client, or names this node as silent.
             inspection: _,
             looks: _,
+            // A client that waits connects again.
+            quiet: _,
+            revision: _,
             // From the store and the state directory.
             committed: _,
             read_error: _,
             legacy_agents: _,
             // Of one round.
+            store_standing: _,
             now_ns: _,
             wall_ahead_ns: _,
             outputs: _,
@@ -227,6 +249,7 @@ impl FailoverNode {
                         self.now_ns,
                     );
                 };
+                self.revision += 1;
                 if events.has_other_ports {
                     self.outputs.push_back(NodeOutput::Ports(self.health.ports()));
                 }
@@ -244,12 +267,17 @@ impl FailoverNode {
                 for id in self.health.begin_view() {
                     self.abandon_job(&JobOwner::DeviceTest(id));
                 }
+                if let Some(number) = self.quiet.begin_view() {
+                    self.inspection.withdraw(number);
+                }
                 self.inspection.handle(inspection::Input::Regular { members: view.members }, self.now_ns);
             }
             _ => {}
         }
         if !matches!(message, ToController::MayBegin { .. } | ToController::Watchdog(_)) {
             self.outputs.push_back(NodeOutput::StatusChanged);
+            // Addresses are checked at rest too, and a result that matters goes through the ring.
+            self.revision += u64::from(!matches!(message, ToController::Address { .. }));
         }
         self.feed(ControllerInput::Message(message));
     }
@@ -313,6 +341,7 @@ impl FailoverNode {
                 NodeOutput::Event { event: claim_event(event), resource, stamp_ns: self.now_ns }
             }
             Output::Told(told) => {
+                self.quiet.note_action();
                 let exit_code: Option<i32> = self.health.note_told(&told, &self.controller, self.wall_ms());
                 NodeOutput::Told { told, exit_code }
             }
@@ -328,7 +357,12 @@ impl FailoverNode {
             Output::Draining(until_ns) => NodeOutput::Draining(until_ns),
             Output::Released => return self.release(),
             Output::SelfFence(reason) => NodeOutput::SelfFence(reason),
-            Output::Supervisor(message) => NodeOutput::Supervisor(message),
+            Output::Supervisor(message) => {
+                if let ToSupervisor::Renew(view) = message {
+                    self.quiet.note_renewal(view);
+                }
+                NodeOutput::Supervisor(message)
+            }
             Output::Replication(message) => NodeOutput::Replication(message),
         };
         self.outputs.push_back(output);

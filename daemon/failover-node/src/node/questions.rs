@@ -21,7 +21,9 @@ impl FailoverNode {
         match output {
             Output::Submit { bytes } => self.submit(bytes),
             Output::Answer { number, findings } => {
-                self.outputs.push_back(NodeOutput::Answers { number, findings })
+                if !self.quiet.end_round(number, findings.values().all(Option::is_some), self.revision) {
+                    self.outputs.push_back(NodeOutput::Answers { number, findings })
+                }
             }
             Output::Look { question, subject } => match legacy::decode(subject) {
                 MemberRequest::Measure(json) => match serde_json::from_str(&json) {
@@ -37,6 +39,7 @@ impl FailoverNode {
                     self.answer(question, Vec::new())
                 }
                 MemberRequest::Query(query) => self.outputs.push_back(NodeOutput::Query { question, query }),
+                MemberRequest::Quiet(version) => self.quiet.hold(question, version, self.now_ns),
                 MemberRequest::Reload(request) => self.feed(ControllerInput::Reload { question, request }),
                 MemberRequest::Takeover(query) => self.answer_takeover(question, &query),
                 MemberRequest::StartTest(test) => {

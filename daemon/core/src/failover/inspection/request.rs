@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use crate::failover::message::{Wire, wire_struct};
+use crate::failover::message::{Version, Wire, wire_struct};
 
 /// A request that each member answers with findings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub enum MemberRequest {
     Takeover(TakeoverQuery),
     /// Could these resources start?
     StartTest(StartTest),
+    /// Is the node quiet? It answers once it has this configuration, and nothing left to do.
+    Quiet(Version),
 }
 
 /// What read-only clients may ask.
@@ -93,6 +95,7 @@ impl MemberRequest {
             Self::Measure(question) => (6, question.put(&mut bytes)),
             Self::Takeover(query) => (7, query.put(&mut bytes)),
             Self::StartTest(test) => (8, test.put(&mut bytes)),
+            Self::Quiet(version) => (9, version.put(&mut bytes)),
         };
         (kind, bytes)
     }
@@ -106,6 +109,7 @@ impl MemberRequest {
             6 => Self::Measure(Wire::take(bytes)?),
             7 => Self::Takeover(Wire::take(bytes)?),
             8 => Self::StartTest(Wire::take(bytes)?),
+            9 => Self::Quiet(Wire::take(bytes)?),
             _ => return None,
         };
         bytes.is_empty().then_some(request)

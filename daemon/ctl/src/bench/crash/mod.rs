@@ -27,6 +27,7 @@ use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::operation::{self, OperationChannel as _, catch_interrupts};
+use crate::wait::Trigger;
 
 /// Each probe is a connection that the service has to accept.
 const TCP_INTERVAL_MIN_US: u64 = 5000;
@@ -171,7 +172,7 @@ fn fail_once(
         return Err(refusal(ended.text, ended.next_step.unwrap_or_else(|| "see `ringbeat mon`".to_owned())));
     }
     let mut displaced: Vec<String> = Vec::new();
-    cluster.wait_until(SETTLE_TIMEOUT, |view| {
+    cluster.wait_until(Trigger::Change, SETTLE_TIMEOUT, |view| {
         let now = holders(view.desired()?, view.known_status()?);
         displaced = plan
             .placement
