@@ -66,7 +66,7 @@ enum Verb {
     /// Three nodes, some faults, and how fast each was told (arguments go to the lab)
     #[command(disable_help_flag = true)]
     Demo(Passed),
-    /// Measure: `bench peers`, `detect`, `failover`, `ring`, `soak`, `scale`, `calm` or `datapath` (arguments go to the lab)
+    /// Measure: `bench peers`, `detect`, `failover`, `commands`, `ring`, `soak`, `scale`, `calm` or `datapath` (arguments go to the lab)
     #[command(disable_help_flag = true)]
     Bench(Passed),
     /// Run the simulator, the quick tests and the main end-to-end tests; --all and --full add more

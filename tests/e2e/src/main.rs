@@ -9,6 +9,7 @@ mod address;
 mod admin_operations;
 mod agent_environment;
 mod bench;
+mod bench_commands;
 mod bench_crash;
 mod bench_crash_databases;
 mod bench_peers;
@@ -354,6 +355,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         long_timeouts::TESTS,
         screens::TESTS,
         bench_peers::TESTS,
+        bench_commands::TESTS,
         timing::TESTS,
         docs::TESTS,
     ]

@@ -7,6 +7,7 @@ pub(crate) mod awake;
 mod bulk;
 mod bystander;
 pub mod calm;
+mod commands;
 mod datapath;
 pub mod detect;
 pub mod failover;
@@ -212,6 +213,8 @@ enum Bench {
     },
     /// Hundreds of addresses or services leave a crashed node at once
     Bulk(bulk::BulkArgs),
+    /// Wall and CPU time of each command, of the screens and of a small failover, by the number of resources
+    Commands(commands::CommandsArgs),
     /// Traffic through a floating IP against the holder's own address, on all cores
     Gate {
         /// Pairs of measurements for each protocol
@@ -278,6 +281,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         Bench::Bystander => print(args, &bystander::run(args)?),
         Bench::FrameCost { object } => print(args, &frame_cost::run(object)?),
         Bench::Gate { runs } => print(args, &gate::run(args, *runs)?),
+        Bench::Commands(options) => commands::run(args, options),
         Bench::Bulk(options) => print(args, &bulk::run(args, options)?),
         Bench::Datapath { seconds } => print(args, &datapath::run(args, *seconds)?),
     }

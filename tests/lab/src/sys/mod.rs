@@ -1,6 +1,7 @@
 //! The system calls behind the lab. The only unsafe code of this crate.
 
 pub mod clock;
+pub(crate) mod cpu_time;
 pub mod memory;
 pub mod net;
 pub(crate) mod packet;
@@ -8,3 +9,4 @@ pub mod process;
 pub mod ptrace;
 pub mod sched;
 pub mod spaces;
+pub(crate) mod terminal;
