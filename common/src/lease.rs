@@ -311,6 +311,13 @@ pub fn until_us<W: Words>(words: &W) -> u64 {
     Stamped(words.load(UNTIL)).us()
 }
 
+/// The end of the lease and of all that was carried over, in µs.
+#[inline(always)]
+pub fn last_us<W: Words>(words: &W) -> u64 {
+    let (until_us, carried_us) = (until_us(words), words.load(CARRIED_MAX_US));
+    if until_us > carried_us { until_us } else { carried_us }
+}
+
 /// For the timer: whether a lease that was told as valid has run out, all that was carried over with it. Gives its end,
 /// in µs, once.
 #[inline(always)]
@@ -319,8 +326,7 @@ pub fn lapsed<W: Words>(words: &W, now_ns: u64) -> Option<u64> {
     if told & (TOLD_VALID | TOLD_CARRIED) == 0 || now_ns >= words.load(ALONE_FROM_NS) {
         return None;
     }
-    let (until_us, carried_us) = (until_us(words), words.load(CARRIED_MAX_US));
-    let last_us = if until_us > carried_us { until_us } else { carried_us };
+    let last_us = last_us(words);
     if now_ns / 1000 < last_us || !words.swap_if(TOLD, told, told & !(TOLD_VALID | TOLD_CARRIED)) {
         None
     } else {

@@ -22,6 +22,7 @@ pub mod pacing;
 pub mod siphash;
 pub mod slot;
 pub mod test_session;
+pub mod tick;
 pub mod trace;
 pub mod userspace;
 pub mod view;

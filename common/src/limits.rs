@@ -38,10 +38,18 @@ pub const DESIRED_MORE_MAX: usize = DESIRED_MAX - DESIRED_FIRST_MAX;
 pub const LEASE_MAX_NS: u64 = 2_000_000_000;
 /// Bytes of the ring buffer from kernel to daemon: 2,048 events of 128 bytes with their headers.
 pub const EVENT_RING_BYTES: usize = 1 << 18;
+/// Floating IPs whose TCP connections one node lists.
+pub const RESETTING_MAX: usize = DESIRED_MAX + ADDRESSES_MAX;
+/// Bytes of the ring buffer of TCP segments: 2,730 records of 48 bytes with their headers.
+pub const SEGMENT_RING_BYTES: usize = 1 << 17;
+/// The gate reports no segment while so many records are unread. A reader that finds as many may have missed some.
+pub const SEGMENTS_UNREAD_MAX: usize = 2560;
 /// The shortest time between two runs of the expiry timer, in ns: what a scan may cost stays bounded.
 pub const TICK_MIN_NS: u64 = 100_000;
 /// The longest time between two runs of the expiry timer, in ns: a stall must be noticed.
-pub const TICK_MAX_NS: u64 = 10_000_000;
+pub const TICK_MAX_NS: u64 = 50_000_000;
+/// The same for short timeouts and for test sessions. The end of a lease is reported within this time, too.
+pub const TICK_FINE_NS: u64 = 10_000_000;
 /// A tick later than this counts as a stall of this node's own CPU, in ns.
 pub const TICK_LATE_NS: u64 = 500_000;
 /// The most that a node's own stalls widen its deadlines, in ns: a bound on how long a death can hide behind them.

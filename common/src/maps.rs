@@ -13,7 +13,7 @@ use crate::watch::{Credit, Watch};
 ///
 /// 2 added `LEASE`, `GATE_LOGS`, `ADDRESSES` and `CGROUPS`; the view moved from `NODE` to `LEASE`. All else is as in 1,
 /// so its maps serve as they are. The words of that view are the cluster ids of further keys since: a build that knows
-/// nothing of them writes none, and none is what it accepts. `DESIRED`, `DESIRED_MORE`, `GATE_PASTS`, `GATE_PASSES`, `LOWER` and `TESTS` came later: a daemon that finds
+/// nothing of them writes none, and none is what it accepts. `DESIRED`, `DESIRED_MORE`, `GATE_PASTS`, `GATE_PASSES`, `LOWER`, `TESTS`, `RESETTING` and `SEGMENTS` came later: a daemon that finds
 /// no pin of them makes one.
 pub const ABI: u32 = 2;
 /// The oldest version whose pins a daemon of this build adopts: one back.
@@ -42,8 +42,8 @@ pub struct Node {
     pub seals: u64,
     /// The longest deadline of any link: how long a credit is kept.
     pub deadline_max_ns: u64,
-    /// The shortest probe interval of any link: the grid of the timer.
-    pub interval_min_ns: u64,
+    /// The time between two runs of the timer at rest: the least [`grid_ns`](crate::tick::grid_ns) of any link.
+    pub grid_ns: u64,
     /// The ABI that wrote this.
     pub abi: u64,
 }
@@ -160,6 +160,22 @@ pub const fn on_interface(key: AddressKey, ifindex: u32) -> [u32; 5] {
 #[inline(always)]
 pub const fn mac_key(mac: [u16; 3]) -> AddressKey {
     [u32::MAX, mac[0] as u32, mac[1] as u32, mac[2] as u32]
+}
+
+/// A record of `SEGMENTS`: a TCP segment with SYN, FIN or RST, from or to an address in `RESETTING`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct TcpSegment {
+    /// The floating IP.
+    pub local: AddressKey,
+    /// The other end.
+    pub remote: AddressKey,
+    /// In network order.
+    pub local_port: u16,
+    /// In network order.
+    pub remote_port: u16,
+    /// 1 with SYN, else 0.
+    pub is_opening: u32,
 }
 
 /// A value of `DESIRED`: the gate of an address of the desired state, and where the node holds it, so that a daemon
@@ -301,6 +317,7 @@ const _: () = assert!(size_of::<LeaseTable>() == LEASE_WORDS * 8);
 const _: () = assert!(size_of::<GateLog>() == 32);
 const _: () = assert!(size_of::<GatePasses>() == 16);
 const _: () = assert!(size_of::<GatePast>() == 8 + TENURES_MAX * 16);
+const _: () = assert!(size_of::<TcpSegment>() == 40);
 const _: () = assert!(size_of::<Link>() == 16);
 const _: () = assert!(size_of::<Tick>() == 72);
 const _: () = assert!(size_of::<Counters>() == 40);

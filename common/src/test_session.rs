@@ -9,7 +9,7 @@
 use crate::event::Event;
 use crate::frame::{Frame, Kind, flags};
 use crate::lease::Words;
-use crate::limits::{SLOTS_MAX, TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS, cell};
+use crate::limits::{SLOTS_MAX, TICK_FINE_NS, TICK_LATE_NS, TICK_MIN_NS, cell};
 use crate::maps::Node;
 use crate::watch::{Credit, Watch, state};
 
@@ -232,7 +232,7 @@ pub fn expire(row: &impl Words, session: u64, index: usize, now_ns: u64, report:
         row.store(word::STALL_MAX_NS, now_ns - planned_ns);
     }
     // On an absolute grid, so that cells with the same interval share their runs of the timer.
-    let grid_ns = interval_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
+    let grid_ns = interval_ns.clamp(TICK_MIN_NS, TICK_FINE_NS);
     let mut next_ns = now_ns + grid_ns - (now_ns + grid_ns / 2).checked_rem(grid_ns).unwrap_or(0);
     let watch = Watch {
         state: row.load(word::STATE),

@@ -26,7 +26,7 @@ const PEER: Node = Node {
     flags: 0,
     seals: 0,
     deadline_max_ns: 0,
-    interval_min_ns: 0,
+    grid_ns: 0,
     abi: 0,
 };
 

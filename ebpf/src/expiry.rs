@@ -15,10 +15,10 @@ use aya_ebpf::btf_maps::Array;
 use aya_ebpf::helpers::generated::{bpf_loop, bpf_timer_init, bpf_timer_set_callback, bpf_timer_start};
 use aya_ebpf::macros::btf_map;
 use ringbeat_common::event::Event;
-use ringbeat_common::lease;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, SLOTS_MAX, TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS};
 use ringbeat_common::test_session::running;
 use ringbeat_common::watch::{Credit, Survey, Watch, state};
+use ringbeat_common::{lease, tick};
 
 use crate::test_session::{self, TestMap};
 use crate::{atomic, clock, maps};
@@ -117,10 +117,11 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
         if late_ns > (*tick).late_max_ns {
             (*tick).late_max_ns = late_ns;
         }
-        check_lease(now_ns);
+        let lease_ns = check_lease(now_ns);
         let is_late = survey.earliest_ns <= now_ns;
         let earliest_ns = if is_late { scan(cells, now_ns, credit.ns) } else { survey.earliest_ns };
-        let interval_ns = atomic::load(addr_of!((*node).interval_min_ns)).clamp(TICK_MIN_NS, TICK_MAX_NS);
+        let earliest_ns = earliest_ns.min(lease_ns);
+        let interval_ns = atomic::load(addr_of!((*node).grid_ns)).clamp(TICK_MIN_NS, TICK_MAX_NS);
         let mut grid_ns = atomic::load(addr_of!((*tick).grid_ns));
         if grid_ns <= now_ns {
             // Missed points are skipped, not caught up.
@@ -140,13 +141,14 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
     }
 }
 
+/// Reports a lease that has run out. Returns when to check it next.
 #[inline(always)]
-fn check_lease(now_ns: u64) {
-    if let Some(lease) = maps::lease()
-        && let Some(until_us) = lease::lapsed(&lease, now_ns)
-    {
+fn check_lease(now_ns: u64) -> u64 {
+    let Some(lease) = maps::lease() else { return now_ns + TICK_MAX_NS };
+    if let Some(until_us) = lease::lapsed(&lease, now_ns) {
         maps::tell_lease(0, now_ns, until_us * 1000, lease::serving(&lease).generation);
     }
+    tick::lease_check_ns(&lease, now_ns)
 }
 
 /// Checks one thing without a loop: a cell, the lease as step `SLOTS_MAX`, or after it a test cell. Returns when to check it next.
@@ -157,8 +159,9 @@ pub(crate) fn single_step(step: usize, now_ns: u64, credit_ns: u64) -> u64 {
         return test_session::expire_one(step - SLOTS_MAX - 1, now_ns, latest_ns);
     }
     if step == SLOTS_MAX {
-        check_lease(now_ns);
-    } else if let Some(at) = maps::watch(step) {
+        return check_lease(now_ns);
+    }
+    if let Some(at) = maps::watch(step) {
         // SAFETY: a valid cell.
         unsafe {
             let watch = read(at, atomic::load(addr_of!((*at).state)));

@@ -26,11 +26,11 @@ use crate::service_queue::{self, PacketSender};
 use crate::{atomic, clock, maps};
 
 pub(crate) const ETHERNET_BYTES: u32 = 14;
-const IPV4: u16 = 0x0800;
+pub(crate) const IPV4: u16 = 0x0800;
 pub(crate) const ARP: u16 = 0x0806;
 pub(crate) const IPV6: u16 = 0x86dd;
 /// Offset of an IPv4 header's two addresses.
-const IPV4_ADDRESSES: u32 = ETHERNET_BYTES + 12;
+pub(crate) const IPV4_ADDRESSES: u32 = ETHERNET_BYTES + 12;
 /// Offset of an IPv6 header's two addresses.
 pub(crate) const IPV6_ADDRESSES: u32 = ETHERNET_BYTES + 8;
 pub(crate) const IPV6_NEXT_HEADER: u32 = ETHERNET_BYTES + 6;

@@ -21,6 +21,7 @@ mod maps;
 mod obituary;
 mod ordered;
 mod packet;
+mod segments;
 mod service_queue;
 mod socket_options;
 mod test_session;
@@ -109,6 +110,7 @@ pub(crate) fn gate_out(ctx: TcContext) -> i32 {
     if !gate::passes_out(&ctx) {
         return TC_ACT_SHOT;
     }
+    segments::report_sent(&ctx);
     virtual_mac::rewrite(&ctx);
     TCX_NEXT
 }
@@ -117,13 +119,21 @@ pub(crate) fn gate_out(ctx: TcContext) -> i32 {
 #[classifier]
 pub(crate) fn gate_in(ctx: TcContext) -> i32 {
     virtual_mac::accept(&ctx);
-    if gate::passes_in(&ctx) { TCX_NEXT } else { TC_ACT_SHOT }
+    if !gate::passes_in(&ctx) {
+        return TC_ACT_SHOT;
+    }
+    segments::report_received(&ctx);
+    TCX_NEXT
 }
 
 /// The gate on interfaces that are not the address's own, for what this node itself sends.
 #[classifier]
 pub(crate) fn gate_local(ctx: TcContext) -> i32 {
-    if gate::passes_local(&ctx) { TCX_NEXT } else { TC_ACT_SHOT }
+    if !gate::passes_local(&ctx) {
+        return TC_ACT_SHOT;
+    }
+    segments::report_sent(&ctx);
+    TCX_NEXT
 }
 
 /// The gate of leased services, on the cgroup that they all are in: their packets, in and out.

@@ -12,11 +12,11 @@ use ringbeat_common::event::{Event, LEASE_CELL};
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{
     DESIRED_FIRST_MAX, DESIRED_MORE_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX,
-    PASS_ROWS, SLOTS_MAX, VIRTUAL_MACS_MAX,
+    PASS_ROWS, RESETTING_MAX, SEGMENT_RING_BYTES, SLOTS_MAX, VIRTUAL_MACS_MAX,
 };
 use ringbeat_common::maps::{
-    AddressKey, Counters, Drops, GateLog, GatePasses, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips,
-    Watches,
+    AddressKey, Counters, Drops, GateLog, GatePasses, GatePast, Latch, LeaseTable, Link, Node, TcpSegment,
+    Tick, Trips, Watches,
 };
 use ringbeat_common::slot::Slot;
 use ringbeat_common::watch::Watch;
@@ -106,6 +106,12 @@ static SILENCE: Array<u64, 1, MAPPED> = Array::new();
 /// To the freezer of services: the times at which a daemon has exited. Its size is the largest page of arm64.
 #[btf_map]
 pub(crate) static DAEMON_EXITS: RingBuf<u64, 65536> = RingBuf::new();
+/// The floating IPs whose TCP connections this node lists. Written by the daemon.
+#[btf_map]
+pub(crate) static RESETTING: HashMap<AddressKey, u8, RESETTING_MAX, NO_PREALLOC> = HashMap::new();
+/// To the daemon: the segments that open and close those connections. A flood of them displaces no event.
+#[btf_map]
+pub(crate) static SEGMENTS: RingBuf<TcpSegment, SEGMENT_RING_BYTES> = RingBuf::new();
 /// To the daemon.
 #[btf_map]
 pub(crate) static EVENTS: RingBuf<Event, EVENT_RING_BYTES> = RingBuf::new();
@@ -177,7 +183,7 @@ pub(crate) fn node() -> Option<Node> {
             flags: atomic::load(addr_of!((*node).flags)),
             seals,
             deadline_max_ns: 0,
-            interval_min_ns: 0,
+            grid_ns: 0,
             abi: 0,
         })
     }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
 
 use netlink_packet_core::{Emitable as _, NetlinkBuffer, NetlinkHeader};
 use rustix::net::netlink::SOCK_DIAG;
@@ -15,10 +16,13 @@ const CONNECTED: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
 /// Bytes of `inet_diag_sockid` and `inet_diag_msg`.
 const ID: usize = 48;
 const MESSAGE: usize = 72;
+/// The place of `nlmsg_type` in a header.
+const KIND_AT: usize = 4;
 /// The place of `idiag_inode`.
 const INODE_AT: usize = 68;
 /// States of linux/tcp_states.h.
 const ESTABLISHED: u8 = 1;
+const SYN_SENT: u8 = 2;
 const SYN_RECV: u8 = 3;
 const CLOSE_WAIT: u8 = 8;
 /// The bytes of `unix_diag_msg`, `UDIAG_SHOW_PEER` and `UNIX_DIAG_PEER` of linux/unix_diag.h.
@@ -114,18 +118,86 @@ pub(crate) enum ServerEnd {
     Deferred,
 }
 
-pub(crate) fn tcp_server_end(server: SocketAddr, client: SocketAddr) -> ServerEnd {
-    let (server_ip, client_ip) = (server.ip().to_canonical(), client.ip().to_canonical());
+/// The socket with these ends that is bound to this interface, or to none.
+fn socket_between(local: SocketAddr, remote: SocketAddr, ifindex: u32) -> Socket {
+    let (local_ip, remote_ip) = (local.ip().to_canonical(), remote.ip().to_canonical());
     let octets = |address: IpAddr| match address {
         IpAddr::V4(it) => [&it.octets()[..], &[0; 12]].concat(),
         IpAddr::V6(it) => it.octets().to_vec(),
     };
-    let ports = [server.port().to_be_bytes(), client.port().to_be_bytes()].concat();
-    // Any interface, and no cookie.
-    let id = [ports, octets(server_ip), octets(client_ip), vec![0; 4], vec![0xff; 8]].concat();
-    let family = if server_ip.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 } as u8;
+    let ports = [local.port().to_be_bytes(), remote.port().to_be_bytes()].concat();
+    // It has no cookie.
+    let id =
+        [ports, octets(local_ip), octets(remote_ip), ifindex.to_ne_bytes().to_vec(), vec![0xff; 8]].concat();
+    let family = if local_ip.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 } as u8;
+    (family, field(&id, 0).unwrap_or([0; ID]))
+}
+
+/// How far a TCP connection has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TcpPhase {
+    /// Its handshake is under way.
+    Opening,
+    /// This end can send.
+    Open,
+    /// This end has sent its FIN, and waits for the other.
+    Closing,
+    /// It is over, or unknown.
+    Closed,
+}
+
+impl TcpPhase {
+    /// The phase of a state of linux/tcp_states.h.
+    pub const fn of(state: u8) -> Self {
+        match state {
+            SYN_SENT | SYN_RECV => Self::Opening,
+            ESTABLISHED | CLOSE_WAIT => Self::Open,
+            ..32 if CONNECTED >> state & 1 != 0 => Self::Closing,
+            _ => Self::Closed,
+        }
+    }
+
+    /// Whether the peer may be waiting. [`tcp_connections`] lists these.
+    pub const fn is_connected(self) -> bool {
+        matches!(self, Self::Open | Self::Closing)
+    }
+}
+
+/// Asks for single TCP connections. The cost of each does not depend on the number of sockets.
+pub struct TcpLookup(OwnedFd);
+
+impl TcpLookup {
+    /// # Errors
+    /// The kernel lacks sock_diag(7).
+    pub fn open() -> io::Result<Self> {
+        open().map(Self)
+    }
+
+    /// The phase of a connection that is bound to this interface, or to none. Without `tcp_diag`, all seem closed.
+    ///
+    /// # Errors
+    /// The kernel does not answer.
+    pub fn phase(&self, local: SocketAddr, remote: SocketAddr, ifindex: u32) -> io::Result<TcpPhase> {
+        let body: Vec<u8> =
+            request_body(libc::IPPROTO_TCP, u32::MAX, socket_between(local, remote, ifindex), &[]);
+        send_request(&self.0, BY_FAMILY, 0, body)?;
+        // The answer is one message, of which only the start is needed.
+        let mut answer = [0; NetlinkHeader::LEN + MESSAGE];
+        recv(&self.0, &mut answer[..], RecvFlags::DONTWAIT)?;
+        let body: &[u8] = &answer[NetlinkHeader::LEN..];
+        if field(&answer, KIND_AT) == Some(BY_FAMILY.to_ne_bytes()) {
+            return Ok(TcpPhase::of(body[1]));
+        }
+        match -field(body, 0).map_or(0, i32::from_ne_bytes) {
+            libc::ENOENT => Ok(TcpPhase::Closed),
+            error => Err(io::Error::from_raw_os_error(error)),
+        }
+    }
+}
+
+pub(crate) fn tcp_server_end(server: SocketAddr, client: SocketAddr) -> ServerEnd {
     let mut end = ServerEnd::Accepted;
-    let socket: Socket = (family, field(&id, 0).unwrap_or([0; ID]));
+    let socket: Socket = socket_between(server, client, 0);
     let _ = ask(BY_FAMILY, libc::NLM_F_ACK, libc::IPPROTO_TCP, u32::MAX, socket, &[], |message| {
         end = match (message.get(1).copied(), field(message, INODE_AT)) {
             (Some(SYN_RECV), _) => ServerEnd::Deferred,
@@ -157,23 +229,35 @@ fn ask(
     flags: i32,
     protocol: i32,
     states: u32,
-    (family, id): Socket,
+    socket: Socket,
     filter: &[u8],
     take: impl FnMut(&[u8]),
 ) -> io::Result<()> {
-    let body = [&[family, protocol as u8, 0, 0][..], &states.to_ne_bytes(), &id, filter].concat();
-    exchange(kind, flags, body, take)
+    exchange(kind, flags, request_body(protocol, states, socket, filter), take)
 }
 
-fn exchange(kind: u16, flags: i32, body: Vec<u8>, mut take: impl FnMut(&[u8])) -> io::Result<()> {
-    let line = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?;
+fn request_body(protocol: i32, states: u32, (family, id): Socket, filter: &[u8]) -> Vec<u8> {
+    [&[family, protocol as u8, 0, 0][..], &states.to_ne_bytes(), &id, filter].concat()
+}
+
+fn open() -> io::Result<OwnedFd> {
+    Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?)
+}
+
+fn send_request(line: &OwnedFd, kind: u16, flags: i32, body: Vec<u8>) -> io::Result<()> {
     let mut header = NetlinkHeader::default();
     (header.message_type, header.flags) = (kind, (libc::NLM_F_REQUEST | flags) as u16);
     header.length = (NetlinkHeader::LEN + body.len()) as u32;
     let mut request = Vec::new();
     header.emit(&mut request).map_err(io::Error::other)?;
     request.extend(body);
-    send(&line, &request, SendFlags::empty())?;
+    send(line, &request, SendFlags::empty())?;
+    Ok(())
+}
+
+fn exchange(kind: u16, flags: i32, body: Vec<u8>, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+    let line = open()?;
+    send_request(&line, kind, flags, body)?;
     let mut datagram = vec![0; DATAGRAM_BYTES];
     loop {
         let (length, _) = recv(&line, &mut datagram[..], RecvFlags::DONTWAIT)?;
@@ -232,6 +316,11 @@ mod tests {
             })
             .expect("a dump");
             assert_eq!(found, [client.local_addr().expect("the client")], "{listen}");
+            let phase = |remote: SocketAddr| TcpLookup::open().unwrap().phase(server, remote, 1).unwrap();
+            assert_eq!(
+                [found[0], SocketAddr::new(server.ip(), 1)].map(phase),
+                [TcpPhase::Open, TcpPhase::Closed]
+            );
         }
     }
 }

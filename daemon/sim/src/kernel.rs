@@ -15,6 +15,7 @@ use ringbeat_common::limits::{TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS, cell};
 use ringbeat_common::maps::{Counters, Latch, Node, latch};
 use ringbeat_common::pacing::BeatAlignment;
 use ringbeat_common::slot::{Local, Slot, Snapshot};
+use ringbeat_common::tick::{grid_ns, lease_check_ns};
 use ringbeat_common::userspace;
 use ringbeat_common::view::View;
 use ringbeat_common::watch::{Credit, Survey, Watch, oldest_asked_ns, state};
@@ -93,7 +94,7 @@ impl Kernel {
             incarnation,
             slot: u64::from(slot),
             deadline_max_ns: links.iter().map(LinkTimes::watched_ns).max().unwrap_or(0),
-            interval_min_ns: links.iter().map(|link| link.interval_ns).min().unwrap_or(0),
+            grid_ns: links.iter().map(|link| grid_ns(link.interval_ns, link.deadline_ns)).min().unwrap_or(0),
             ..Node::default()
         };
         let cells = links.iter().map(|link| {
@@ -286,7 +287,7 @@ impl Kernel {
             self.credit = Credit { ns: silence_ns, since_ns: now_ns };
         }
         let credit_ns = self.credit.ns;
-        let mut earliest_ns = now_ns + TICK_MAX_NS;
+        let mut earliest_ns = lease_check_ns(&*self.table, now_ns);
         for (link, cells) in self.cells.iter_mut().enumerate() {
             for (slot, Cell { watch, .. }) in cells.iter_mut().enumerate() {
                 let index = cell(link as u8, slot as u8);
@@ -294,7 +295,7 @@ impl Kernel {
             }
         }
         self.events.extend(userspace::lease_lapsed(&*self.table, now_ns));
-        let interval_ns = self.node.interval_min_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
+        let interval_ns = self.node.grid_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
         if self.grid_ns <= now_ns {
             self.grid_ns += ((now_ns - self.grid_ns) / interval_ns + 1) * interval_ns;
         }
@@ -341,7 +342,8 @@ impl supervisor::Kernel for Kernel {
             (watch.interval_ns, watch.deadline_ns) = (times.interval_ns as u32, times.watched_ns() as u32);
         }
         self.node.deadline_max_ns = self.links.iter().map(LinkTimes::watched_ns).max().unwrap_or(0);
-        self.node.interval_min_ns = self.links.iter().map(|link| link.interval_ns).min().unwrap_or(0);
+        self.node.grid_ns =
+            self.links.iter().map(|link| grid_ns(link.interval_ns, link.deadline_ns)).min().unwrap_or(0);
     }
 
     fn set_gates(&mut self, gates: &[Option<u8>]) -> bool {

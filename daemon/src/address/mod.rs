@@ -33,6 +33,7 @@ use self::reset::ResetHandle;
 use self::sweep::Sweep;
 use self::worker::Worker;
 use crate::network::InterfaceTable;
+use crate::plane::segments::SegmentReports;
 
 /// How long [`AddressThread::clear`] waits.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,8 +92,17 @@ impl AddressThread {
     }
 
     /// Starts the thread for `reset_connections`, which inherits the caller's scheduling. `cpg_socket` is this daemon's.
-    pub fn start_resets(&self, cpg_socket: PathBuf, is_realtime: bool) -> io::Result<()> {
-        self.jobs.send(Job::ReportTo(ResetHandle::start(cpg_socket, self.interfaces.clone(), is_realtime)?));
+    pub fn start_resets(
+        &self,
+        cpg_socket: PathBuf,
+        segments: Option<SegmentReports>,
+        is_realtime: bool,
+    ) -> io::Result<()> {
+        // A node without the gate holds no address.
+        if let Some(segments) = segments {
+            let resets = ResetHandle::start(cpg_socket, segments, self.interfaces.clone(), is_realtime)?;
+            self.jobs.send(Job::ReportTo(resets));
+        }
         Ok(())
     }
 

@@ -25,6 +25,7 @@ use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, Loaded, chain};
 use super::logs::GateLogs;
 use super::macs::MacTable;
 use super::pins::{GATE_CGROUP, GATE_OPTIONS, MARKED, Pins};
+use super::segments::SegmentReports;
 use super::service_cgroups::ServiceCgroups;
 use super::slice_gate::SliceProgram;
 use super::variant;
@@ -84,6 +85,8 @@ pub struct KernelGates {
     desired: DesiredAddresses,
     /// The virtual MAC addresses.
     pub macs: MacTable,
+    /// The reports of TCP segments, until the reset thread takes them.
+    pub segments: Option<SegmentReports>,
     /// The cgroups of services.
     pub service_cgroups: Arc<ServiceCgroups>,
     /// The keys in `addresses`, as this daemon has named them.
@@ -154,6 +157,7 @@ impl KernelGates {
                 mapped(&mut loaded, "GATED_CGROUPS", 1)?,
                 HashMap::try_from(loaded.take("STOPPED_CGROUPS")?).map_err(map_error("STOPPED_CGROUPS"))?,
             )),
+            segments: Some(SegmentReports::new(&mut loaded)?),
             own_addresses: Vec::new(),
             programs,
             gated: (Vec::new(), 0),

@@ -343,7 +343,7 @@ impl KernelPlane {
             self.node.word(0, offset).store(value.unwrap_or(0), Ordering::SeqCst)
         };
         set(offset_of!(Node, deadline_max_ns), self.links.iter().map(PlaneLink::watched_ns).max());
-        set(offset_of!(Node, interval_min_ns), self.links.iter().map(|link| link.interval_ns).min());
+        set(offset_of!(Node, grid_ns), self.links.iter().map(PlaneLink::grid_ns).min());
         set(offset_of!(Node, config_version), Some(self.identity.config_version));
     }
 

@@ -28,6 +28,7 @@ pub mod probe;
 mod programs;
 pub mod reading;
 pub mod relay;
+pub mod segments;
 pub mod service_cgroups;
 pub(crate) mod silence;
 pub mod slice_gate;
@@ -123,6 +124,11 @@ impl PlaneLink {
     /// The silence after which the timer reports a peer.
     pub const fn watched_ns(&self) -> u64 {
         self.times().watched_ns()
+    }
+
+    /// The time between two runs of the timer that this link needs.
+    fn grid_ns(&self) -> u64 {
+        ringbeat_common::tick::grid_ns(self.interval_ns, self.deadline_ns)
     }
 }
 

@@ -16,7 +16,7 @@ use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use ringbeat_agents::Former;
 use ringbeat_common::limits::{
     DESIRED_FIRST_MAX, DESIRED_MORE_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX,
-    PASS_ROWS, SLOTS_MAX, VIRTUAL_MACS_MAX,
+    PASS_ROWS, RESETTING_MAX, SEGMENT_RING_BYTES, SLOTS_MAX, VIRTUAL_MACS_MAX,
 };
 use ringbeat_common::maps::{
     ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePasses, GatePast, Latch, LeaseTable, Link,
@@ -49,7 +49,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 30] = [
+const LAYOUT: [(&str, usize, usize); 32] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -76,6 +76,8 @@ const LAYOUT: [(&str, usize, usize); 30] = [
     ("STOPPED_CGROUPS", 1, STOPPED_CGROUPS_MAX),
     ("EVENTS", 0, EVENT_RING_BYTES),
     ("DAEMON_EXITS", 0, DAEMON_EXITS_BYTES),
+    ("RESETTING", 1, RESETTING_MAX),
+    ("SEGMENTS", 0, SEGMENT_RING_BYTES),
     ("ALARM", 16, 1),
     ("SILENCE", size_of::<u64>(), 1),
     ("TRACE", size_of::<u64>(), TRACE_WORDS),

@@ -18,6 +18,7 @@ use ringbeat_common::limits::{
 use ringbeat_common::maps::{Counters, Latch, Node, Tick, Trips, latch};
 use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::test_session::{self, cell_row};
+use ringbeat_common::tick::lease_check_ns;
 use ringbeat_common::userspace;
 use ringbeat_common::watch::{Survey, Watch, oldest_asked_ns, state};
 
@@ -287,7 +288,8 @@ impl Table {
         if let Some(event) = userspace::lease_lapsed(&LeaseCells(&self.lease), now_ns) {
             self.tell(event);
         }
-        let mut next_ns = now_ns + self.node.interval_min_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
+        let lease_ns = lease_check_ns(&LeaseCells(&self.lease), now_ns);
+        let mut next_ns = lease_ns.min(now_ns + self.node.grid_ns.clamp(TICK_MIN_NS, TICK_MAX_NS));
         for index in 0..SLOTS_MAX {
             if let Some(event) =
                 userspace::expire(&mut self.watches[index], index, credit_ns, now_ns, &mut next_ns)
@@ -318,7 +320,7 @@ impl Table {
         self.links = links.to_vec();
         self.node.config_version = config_version;
         self.node.deadline_max_ns = links.iter().map(PlaneLink::watched_ns).max().unwrap_or(0);
-        self.node.interval_min_ns = links.iter().map(|link| link.interval_ns).min().unwrap_or(0);
+        self.node.grid_ns = links.iter().map(PlaneLink::grid_ns).min().unwrap_or(0);
         for link in links {
             for watch in &mut self.watches[cell(link.id, 0)..][..NODES_MAX] {
                 *watch = with_timing(*watch, link);

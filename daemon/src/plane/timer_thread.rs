@@ -67,8 +67,8 @@ impl TimerThread {
         if late_ns > TICK_LATE_NS {
             (tick.stalls, tick.stalled_ns) = (tick.stalls + 1, tick.stalled_ns + late_ns);
         }
-        let _ = self.step(LEASE_STEP, now_ns, 0);
-        tick.next_ns = now_ns + node.interval_min_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
+        let lease_ns = self.step(LEASE_STEP, now_ns, 0).unwrap_or(u64::MAX);
+        tick.next_ns = lease_ns.min(now_ns + node.grid_ns.clamp(TICK_MIN_NS, TICK_MAX_NS));
         for (index, watch) in watches.cells.iter_mut().enumerate() {
             if userspace::expire(watch, index, tick.credit.ns, now_ns, &mut tick.next_ns).is_some() {
                 let _ = self.step(index, now_ns, tick.credit.ns);

@@ -204,9 +204,10 @@ fn start_daemon(
     relocked = relocked.and(witness::shed(&config));
     let mut ring = start_ring(&spec)?;
     let cpg_socket = ringbeat_client::socket_beside(config.cluster().control());
+    let segments = plane.gates_mut().ok().and_then(|gates| gates.segments.take());
     actions
         .as_ref()
-        .map_or(Ok(()), |actions| actions.start_resets(cpg_socket, config.cluster().realtime()))
+        .map_or(Ok(()), |actions| actions.start_resets(cpg_socket, segments, config.cluster().realtime()))
         .map_err(|error| Refusal::because(Exit::Failed, format!("cannot start the reset thread: {error}")))?;
     let host = Host {
         interfaces: network.interfaces.clone(),

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 /// The counters can miss a change, such as an outgoing connection that completes while another closes.
-const TRUSTED: Duration = Duration::from_secs(2);
+const TRUSTED: Duration = Duration::from_secs(60);
 
 /// The counters from just before the last scan.
 #[derive(Default)]
@@ -19,11 +19,6 @@ impl TcpActivity {
             self.0 = counters.map(|it| (it, now));
         }
         is_unchanged
-    }
-
-    /// The lists have changed in another way, so the next scan is needed.
-    pub(super) const fn forget(&mut self) {
-        self.0 = None;
     }
 }
 

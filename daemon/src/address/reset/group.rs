@@ -51,7 +51,7 @@ impl ListGroup {
         }
     }
 
-    /// Leaves the group. The next call of [`Self::next`] joins again, which makes all members repeat their lists.
+    /// Leaves the group. The next call of [`Self::next`] joins again, which makes the members repeat their lists.
     pub(super) fn leave(&mut self) {
         (self.client, self.join_at) = (None, Instant::now());
         self.outbox.clear();

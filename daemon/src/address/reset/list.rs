@@ -10,7 +10,7 @@ use super::message::{Connection, Operation};
 
 /// Connections of one address.
 const ADDRESS_CONNECTIONS_MAX: usize = 16_384;
-/// Connections of all addresses, which get equal shares.
+/// Connections of all addresses. Beyond these, a list grows only to its equal share of them.
 const CONNECTIONS_MAX: usize = 262_144;
 /// A closed connection stays listed for this long. A service stops before its address does, and its FIN may not reach the client.
 const LINGER: Duration = Duration::from_secs(2);
@@ -18,9 +18,10 @@ const LINGER: Duration = Duration::from_secs(2);
 /// 500 ms (`tcp_invalid_ratelimit`), so the early repeats make up for a lost tickle ACK, and the late ones for a lost answer.
 const TICKLE_MS: [u64; 5] = [0, 5, 100, 700, 2000];
 
-/// The length limit of each list, if so many addresses have one.
-pub(super) fn limit_for(addresses: usize) -> usize {
-    ADDRESS_CONNECTIONS_MAX.min(CONNECTIONS_MAX / addresses.max(1))
+/// The limit of a list that has this `length`, while so many `addresses` have `listed` connections in all.
+pub(super) fn limit_for(length: usize, addresses: usize, listed: usize) -> usize {
+    let share: usize = CONNECTIONS_MAX / addresses.max(1);
+    share.max(length + CONNECTIONS_MAX.saturating_sub(listed)).min(ADDRESS_CONNECTIONS_MAX)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +30,7 @@ enum State {
     Remote,
     /// This node is resetting it.
     Resetting { since: Instant, tickles: u8 },
-    /// This node had it at the last scan.
+    /// This node has it.
     Open,
     /// This node had it until then.
     Closed(Instant),
@@ -52,7 +53,7 @@ impl State {
 pub(super) struct ConnectionList {
     entries: BTreeMap<Connection, State>,
     pub(super) limit: usize,
-    /// The last scan found a connection that did not fit.
+    /// A connection did not fit, in the last scan or since.
     pub(super) has_overflowed: bool,
 }
 
@@ -97,6 +98,13 @@ impl ConnectionList {
         self.entries.insert(connection, State::Open).is_none()
     }
 
+    /// This node does not have the connection.
+    pub(super) fn missed(&mut self, connection: Connection, now: Instant) {
+        if let Some(state @ State::Open) = self.entries.get_mut(&connection) {
+            *state = State::Closed(now);
+        }
+    }
+
     /// Removes and returns the connections that are closed or reset. Closed ones do not linger in a full list.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<Connection> {
         let has_overflowed = self.has_overflowed;
@@ -108,9 +116,9 @@ impl ConnectionList {
         self.entries.extract_if(.., is_over).map(|(connection, _)| connection).collect()
     }
 
-    /// Whether no entry waits for a scan to expire it.
-    pub(super) fn is_steady(&self) -> bool {
-        self.entries.values().all(|state| *state == State::Open)
+    /// Whether a closed connection waits to expire.
+    pub(super) fn has_closed(&self) -> bool {
+        self.entries.values().any(|state| matches!(state, State::Closed(_)))
     }
 
     /// Whether a connection waits for its first tickle ACK.
@@ -202,6 +210,18 @@ mod tests {
     }
 
     #[test]
+    fn a_lookup_closes_only_own_connections() {
+        let (mut list, now) = (list(9, &[1]), Instant::now());
+        scan(&mut list, &[2, 3], now);
+        for connection in connections(&[1, 2, 4]) {
+            list.missed(connection, now);
+        }
+        assert!(list.has_closed());
+        assert_eq!(list.expire(now + LINGER), connections(&[2]));
+        assert_eq!(list.connections(), connections(&[1, 3]));
+    }
+
+    #[test]
     fn the_list_heals_after_a_former_holder_has_replaced_it() {
         let (mut list, now) = (list(9, &[1]), Instant::now());
         scan(&mut list, &[2], now);
@@ -224,6 +244,8 @@ mod tests {
     #[test]
     fn lists_are_bounded() {
         assert_eq!(list(2, &[1, 2, 3]).len(), 2);
-        assert_eq!([0, 1, 16, 256, 4096].map(limit_for), [16_384, 16_384, 16_384, 1024, 64]);
+        assert_eq!(limit_for(0, 4096, 0), 16_384, "idle addresses leave their room to a busy one");
+        assert_eq!(limit_for(2000, 256, CONNECTIONS_MAX - 5), 2005);
+        assert_eq!(limit_for(0, 256, CONNECTIONS_MAX), 1024, "busy ones cannot take its share");
     }
 }

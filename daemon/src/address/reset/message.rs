@@ -1,6 +1,6 @@
 //! The messages that replicate connection lists. `README.md` beside this file has the layout.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::{Buf, BufMut};
 
@@ -14,6 +14,14 @@ pub(super) struct Connection {
     /// Of the same family as the floating IP.
     pub(super) client: IpAddr,
     pub(super) port: u16,
+}
+
+impl Connection {
+    /// None for one of the node's own connections to the address, which has that address at both ends.
+    pub(super) fn between(local: SocketAddr, remote: SocketAddr) -> Option<Self> {
+        let connection = Self { client_port: remote.port(), client: remote.ip(), port: local.port() };
+        (remote.ip() != local.ip()).then_some(connection)
+    }
 }
 
 /// What a message does to a list.

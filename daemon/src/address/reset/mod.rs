@@ -7,13 +7,17 @@
 //! Tickle ACKs only follow an announcement that has passed the gate. The client's answer then finds the new holder, and no
 //! neighbour lookup starts behind a closed gate, where it would stall that neighbour for a second.
 //!
-//! Tickle ACKs leave at real-time priority, and scans have normal scheduling. No other thread waits for this one.
+//! Tickle ACKs leave at real-time priority, and the listing has normal scheduling. No other thread waits for this one.
 
 mod activity;
+mod addresses;
 mod group;
 mod list;
+mod lookups;
 mod message;
+mod sockets;
 mod tickle;
+mod walks;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -23,8 +27,11 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 use crate::network::InterfaceTable;
+use crate::plane::segments::SegmentReports;
 use crate::sys::realtime::Courtesy;
 
 /// Below the address thread, and above the ring.
@@ -54,17 +61,24 @@ impl ResetHandle {
     /// Starts the thread, which sleeps until an address has the option, and ends with the handle.
     pub(super) fn start(
         cpg_socket: PathBuf,
+        segments: SegmentReports,
         interfaces: InterfaceTable,
         is_realtime: bool,
     ) -> io::Result<Self> {
         let (notices, inbox) = mailbox(LOSSLESS, None);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        #[expect(
+            deprecated,
+            reason = "its successor is unsafe; the map keeps one descriptor for its whole life"
+        )]
+        let segments = runtime.block_on(async { AsyncFd::with_interest(segments, Interest::READABLE) })?;
         let run = move || {
             // Without CAP_SYS_NICE, resets only come later under load.
             let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICE);
             runtime.block_on(
                 worker::ResetWorker::new(
                     cpg_socket,
+                    segments,
                     interfaces,
                     Courtesy::enter(is_realtime.then_some(PRIORITY)),
                 )

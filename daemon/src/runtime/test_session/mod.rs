@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use ringbeat_common::event::Event;
 use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::Words as _;
-use ringbeat_common::limits::{SLOTS_MAX, cell};
+use ringbeat_common::limits::{SLOTS_MAX, TICK_MAX_NS, cell};
 use ringbeat_common::test_session::{
     FIRST_TEST_CELL, ROW_WORDS, TEST_CELLS_MAX, cell_row, edge, edge_row, header, running, token, word,
 };
@@ -118,6 +118,10 @@ impl TestSession {
     /// Starts the timer's checks and the probes.
     pub(super) fn start(&mut self, is_realtime: bool) -> io::Result<()> {
         self.extend();
+        let watched_from_ns: u64 = boot_ns() + TICK_MAX_NS;
+        for target in &mut self.targets {
+            target.runs.watched_from_ns = watched_from_ns;
+        }
         self.thread = Some(self.sender.start(is_realtime)?);
         Ok(())
     }

@@ -17,6 +17,8 @@ pub(super) struct TargetRuns {
     pub(super) fault_ns: u64,
     /// False alarms, and the samples since the last poll.
     pub(super) report: TestTargetReport,
+    /// When the timer first sees the session. No fault may come before.
+    pub(super) watched_from_ns: u64,
     runs_left: u32,
     phase: u64,
     is_heard: Vec<bool>,
@@ -28,7 +30,7 @@ impl TargetRuns {
     pub(super) fn new(links: Vec<TestLinkReport>, runs: u32) -> Self {
         let (is_heard, pending) = (vec![false; links.len()], vec![None; links.len()]);
         let report = TestTargetReport { links, ..TestTargetReport::default() };
-        Self { fault_ns: 0, report, runs_left: runs, phase: 0, is_heard, pending }
+        Self { fault_ns: 0, report, watched_from_ns: 0, runs_left: runs, phase: 0, is_heard, pending }
     }
 
     /// Takes an event of the target's link number `link`, which the main loop has read at `now_ns`.
@@ -62,7 +64,7 @@ impl TargetRuns {
         self.phase = self.phase.wrapping_add(GOLDEN_STEP);
         let offset_ns = ((u128::from(self.phase) * u128::from(interval_ns)) >> 64) as u64;
         // At least one whole interval of normal traffic comes first.
-        self.fault_ns = (now_ns / interval_ns + 2) * interval_ns + offset_ns;
+        self.fault_ns = (now_ns.max(self.watched_from_ns) / interval_ns + 2) * interval_ns + offset_ns;
     }
 
     /// A run counts only if every link was heard until the fault.

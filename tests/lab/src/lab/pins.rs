@@ -19,10 +19,12 @@ use super::Node;
 /// Where the pins of the lab's cluster are, inside the node.
 const PINS: &str = "sys/fs/bpf/ringbeat-lab";
 /// What the newest version added.
-const ADDED: [&str; 14] = [
+const ADDED: [&str; 16] = [
     "LEADER_BEAT",
     "SERVICE_CGROUP",
     "STOPPED_CGROUPS",
+    "RESETTING",
+    "SEGMENTS",
     "OWN_ADDRESSES",
     "LEASE",
     "GATE_LOGS",
