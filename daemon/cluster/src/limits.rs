@@ -71,7 +71,7 @@ pub const NEWS_BURST_MAX: u32 = 4;
 /// The longest time between two messages when there is nothing new, in ns.
 pub const GOSSIP_NS: u64 = 200_000_000;
 /// The longest round of an idle main loop, and so the longest wait of a routine message, in ns.
-pub const IDLE_ROUND_NS: u64 = 50_000_000;
+pub const IDLE_ROUND_NS: u64 = 100_000_000;
 /// The main loop has stood still if it took in nothing for so long, in ns: some times of the gossip.
 pub const PAUSE_NS: u64 = 3 * GOSSIP_NS;
 /// Intervals for which a node that starts waits for all others before it proposes a view without some of them.

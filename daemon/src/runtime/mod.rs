@@ -19,6 +19,7 @@ mod recovery;
 mod reload;
 mod report;
 mod restart;
+mod sleep;
 mod test_requests;
 mod test_session;
 mod watchdog;
@@ -27,14 +28,12 @@ mod watchdog_thread;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::IpAddr;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use ringbeat_agents::Tree;
-use ringbeat_cluster::limits::IDLE_ROUND_NS;
 use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::limits::GATES_MAX;
 use ringbeat_common::test_session::FIRST_TEST_CELL;
@@ -43,12 +42,9 @@ use ringbeat_control::{DaemonState, Event, EventRecord, Realtime, incarnation_te
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::{DaemonRestart, KeyChange};
 use ringbeat_core::node::floating::{self as addresses, FloatingIps};
-use ringbeat_core::node::supervisor::{
-    GateChange, Handover, Input, Output, ROUND_NS, Startup, Supervisor, ViewEvent,
-};
+use ringbeat_core::node::supervisor::{GateChange, Handover, Input, Output, Startup, Supervisor, ViewEvent};
 use ringbeat_health::watch::StallWatch;
 use ringbeat_mailbox::Mailbox;
-use rustix::event::{PollFd, PollFlags, poll};
 
 use self::address_table::AddressTable;
 use self::drift::DriftBound;
@@ -78,12 +74,12 @@ use crate::plane::pins::{BPFFS, Pins};
 use crate::process::exit::{Exit, Refusal};
 use crate::process::stop::{self, Stop};
 use crate::ring::RingPlane;
-use crate::sys::clock::{boot_ns, timespec};
+use crate::sys::clock::boot_ns;
 use crate::sys::realtime;
 
 /// Between two looks over all cells for events that a full ring has lost.
 const LOOK_NS: u64 = 100_000_000;
-/// After this long without an event, the loop sleeps for [`IDLE_ROUND_NS`] at a time.
+/// After this long without an event, the loop has a round only for a timer or a look.
 const IDLE_AFTER_NS: u64 = 1_000_000_000;
 
 /// What the start has found, for reports and for the exit.
@@ -314,26 +310,6 @@ impl Runtime {
                 let _ = reply.send(report::answer(&mut self, request, keys));
             }
             self.round_max_ns = self.round_max_ns.max(boot_ns() - self.now_ns);
-        }
-    }
-
-    fn wait(&self) {
-        let now_ns = boot_ns();
-        let timeouts =
-            [self.supervisor.next_timeout(), Some(self.floating.next_timeout()), self.restart.next_timeout()];
-        // The quorum of Corosync's clients expires unless each round renews it.
-        let is_idle = now_ns >= self.active_ns + IDLE_AFTER_NS && self.threads.corosync.is_none();
-        let round_ns = if is_idle { self.look_ns.min(now_ns + IDLE_ROUND_NS) } else { now_ns + ROUND_NS };
-        let until_ns = timeouts.into_iter().flatten().fold(round_ns, u64::min);
-        // Peers must not count the longer sleep towards a stall.
-        self.kernel.plane.beat(until_ns.saturating_sub(ROUND_NS).max(self.now_ns));
-        let fds = [self.kernel.plane.events_fd(), self.threads.inbox.wake.as_fd()].into_iter();
-        let fds =
-            fds.chain(self.carrier.as_ref().map(Subscription::fd)).chain(self.links.fds(&self.kernel.plane));
-        let mut fds: Vec<PollFd<'_>> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
-        let _ = poll(&mut fds, Some(&timespec(until_ns.saturating_sub(now_ns))));
-        if !fds[1].revents().is_empty() {
-            self.threads.inbox.wake.clear();
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{
     support::{
         commands::shell,
         expect::{Ears, PATIENCE, all_up, client, cluster, edge, logs, wait},
-        floating_ip::{AWAY_MS, patient, whole},
+        floating_ip::{AWAY_MS, holder, patient, whole},
         forge::record,
         node_config::configure,
     },
@@ -26,22 +26,22 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "pacing/obsolete_key", needs: ALL, timeout: TIMEOUT, run: obsolete_key },
     Test { name: "pacing/ipv6_to_a_socket", needs: ALL, timeout: TIMEOUT, run: ipv6_to_a_socket },
     Test { name: "pacing/routine_messages", needs: ALL, timeout: TIMEOUT, run: routine_messages },
+    Test { name: "pacing/rest", needs: ALL, timeout: TIMEOUT, run: rest },
 ];
 
 const INTERVAL_NS: u64 = 5_000_000;
 const WINDOW: Duration = Duration::from_millis(400);
 
-/// How often a thread of the daemon has gone to sleep.
-fn sleeps(node: &Node<'_>, thread: &str) -> Result<u64> {
+/// How often the daemon's threads with the chosen names have gone to sleep.
+fn sleeps(node: &Node<'_>, is_chosen: impl Fn(&str) -> bool) -> Result<u64> {
     let tasks = fs::read_dir(format!("/proc/{}/task", node.daemon()?.context("no daemon")?.pid))?.flatten();
-    let mut texts = tasks.filter_map(|it| fs::read_to_string(it.path().join("status")).ok());
-    let text: String =
-        texts.find(|it| it.starts_with(&format!("Name:\t{thread}\n"))).context("no such thread")?;
-    Ok(text
-        .lines()
-        .find_map(|it| it.strip_prefix("voluntary_ctxt_switches:\t"))
-        .context("no count")?
-        .parse()?)
+    let count = |text: String| -> Option<u64> {
+        let field = |name: &str| text.lines().find_map(|it| it.strip_prefix(name));
+        field("Name:\t").filter(|name| is_chosen(name))?;
+        field("voluntary_ctxt_switches:\t")?.parse().ok()
+    };
+    let texts = tasks.filter_map(|it| fs::read_to_string(it.path().join("status")).ok());
+    texts.filter_map(count).reduce(|sum, count| sum + count).context("no such thread")
 }
 
 /// Waits until n2 answers a probe of n1 in each interval.
@@ -143,7 +143,7 @@ fn ipv6_to_a_socket(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// Five peers send about 40 messages a second, and the main loop has about 30 rounds of its own.
+/// Five peers send about 40 messages a second, and the main loop has about 30 wake-ups of its own.
 fn routine_messages(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(
         ctx,
@@ -153,10 +153,36 @@ fn routine_messages(ctx: &mut Ctx) -> Result<()> {
     let n1 = lab.node("n1")?;
     let view = crate::support::expect::status(&n1)?.view;
     wait("the main loop sleeps through routine messages", || {
-        let before: u64 = sleeps(&n1, "ringbeatd")?;
+        let before: u64 = sleeps(&n1, |name| name == "ringbeatd")?;
         sleep(Duration::from_secs(2));
-        Ok(sleeps(&n1, "ringbeatd")? - before < 70)
+        Ok(sleeps(&n1, |name| name == "ringbeatd")? - before < 70)
     })?;
     ensure!(crate::support::expect::status(&n1)?.view == view, "the view has changed");
+    lab.down()
+}
+
+/// The wake-ups in a second of a node that holds a floating IP, at a timeout of 500 ms.
+fn rest(ctx: &mut Ctx) -> Result<()> {
+    const NAMES: [&str; 5] = ["heartbeats", "main loop", "resets", "all other threads", "kernel timer"];
+    const LIMITS: [u64; 5] = [11, 35, 1, 25, 22];
+    const THREADS: [&str; 3] = ["ringbeat-probe", "ringbeatd", "ringbeat-reset"];
+    let lab = cluster(ctx, LabSpec { links: 1, profile: "wan".to_owned(), ..ctx.spec() })?;
+    whole(&lab)?;
+    let node = lab.node(&holder(&lab)?)?;
+    let count = || -> Result<[u64; 5]> {
+        let [probe, main, reset] = THREADS.map(|thread| sleeps(&node, |name| name == thread));
+        let others: u64 = sleeps(&node, |name| !THREADS.contains(&name))?;
+        Ok([probe?, main?, reset?, others, client(&node)?.stats()?.ticks])
+    };
+    wait("the node is at rest", || {
+        let (began, before) = (Instant::now(), count()?);
+        sleep(Duration::from_secs(3));
+        let after: [u64; 5] = count()?;
+        let elapsed_ms: u64 = began.elapsed().as_millis() as u64;
+        let rates: [u64; 5] =
+            std::array::from_fn(|at| after[at].saturating_sub(before[at]) * 1000 / elapsed_ms);
+        ctx.step(&format!("in a second: {:?}", NAMES.iter().zip(rates).collect::<Vec<_>>()));
+        Ok(rates.iter().zip(LIMITS).all(|(rate, limit)| *rate <= limit))
+    })?;
     lab.down()
 }
