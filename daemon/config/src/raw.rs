@@ -157,6 +157,7 @@ pub(crate) struct RawService {
     pub(crate) address: Spanned<String>,
     pub(crate) interface: Option<Spanned<String>>,
     pub(crate) failback: Option<bool>,
+    pub(crate) reset_connections: Option<bool>,
 }
 
 impl RawConfig {

@@ -20,6 +20,7 @@ pub struct Service {
     address: IpNet,
     interface: Option<String>,
     failback: bool,
+    resets_connections: bool,
 }
 
 impl Service {
@@ -42,6 +43,11 @@ impl Service {
     pub const fn failback(&self) -> bool {
         self.failback
     }
+
+    /// Whether a new holder resets the clients' TCP connections. Nodes may differ in this.
+    pub const fn resets_connections(&self) -> bool {
+        self.resets_connections
+    }
 }
 
 impl std::fmt::Display for Service {
@@ -52,10 +58,11 @@ impl std::fmt::Display for Service {
 
 impl Serialize for Service {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut view = serializer.serialize_struct("Service", 3)?;
+        let mut view = serializer.serialize_struct("Service", 4)?;
         view.serialize_field("address", &self.address.to_string())?;
         view.serialize_field("interface", &self.interface)?;
         view.serialize_field("failback", &self.failback)?;
+        view.serialize_field("reset_connections", &self.resets_connections)?;
         view.end()
     }
 }
@@ -109,7 +116,8 @@ pub(crate) fn services(
         }
         let failback = raw.failback.unwrap_or(false);
         let interface = raw.interface.as_ref().map(|name| name.get_ref().clone());
-        services.push(Service { address, interface, failback });
+        let resets_connections = raw.reset_connections.unwrap_or(true);
+        services.push(Service { address, interface, failback, resets_connections });
     }
     lease_fits(source, raw, links)?;
     Ok(services)

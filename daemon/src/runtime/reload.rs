@@ -133,7 +133,10 @@ impl Runtime {
     pub(super) fn follow_addresses(&mut self) {
         let in_force = self.files.electorate.outgoing().map_or(&*self.info.config, |(before, _)| before);
         self.kernel.addresses.set_list(in_force.services());
+        let resetting =
+            in_force.services().iter().filter(|it| it.resets_connections()).map(Service::address).collect();
         self.feed_addresses(Input::List(configured(in_force.services())));
+        self.feed_addresses(Input::ResettingEntries(resetting));
     }
 }
 

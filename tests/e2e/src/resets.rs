@@ -12,19 +12,24 @@ use ringbeat_lab::{
     Lab, LabSpec, Node, PacketSocket, StartOptions, bench::failover::services::apply, boottime_ns, web,
 };
 use ringbeatd::address::wire::{arp_claim, neighbour_claim};
+use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
 use crate::{
     ALL, Ctx, TIMEOUT, Test,
     support::{
         commands::{command, shell},
-        expect::{Ear, all_up, client, wait},
+        expect::{Ear, all_up, client, status, wait},
         floating_ip::{patient, whole},
+        node_config::configure,
         resources::{holder, is_at_rest, runs_on},
     },
 };
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "resets/crash", needs: ALL, timeout: TIMEOUT, run: crash },
+    Test { name: "resets/file_entries", needs: ALL, timeout: TIMEOUT, run: file_entries },
+    Test { name: "resets/reports", needs: ALL, timeout: TIMEOUT, run: reports },
+    Test { name: "resets/syn_flood", needs: ALL, timeout: TIMEOUT, run: syn_flood },
     Test { name: "resets/timestamps", needs: ALL, timeout: TIMEOUT, run: timestamps },
     Test { name: "resets/planned_move", needs: ALL, timeout: TIMEOUT, run: planned_move },
     Test { name: "resets/same_holder", needs: ALL, timeout: TIMEOUT, run: same_holder },
@@ -33,7 +38,7 @@ pub(super) const TESTS: &[Test] = &[
 
 /// The client reaches the first two on its link, and the others from a network that the nodes route to.
 const RESETTING: [&str; 4] = ["10.78.0.101", "fd78::101", "10.78.0.102", "fd78::102"];
-/// It does not have the option.
+/// It has `reset_connections = false`.
 const PLAIN: &str = "10.78.0.103";
 const ROUTED_CLIENT: &str = "ip address add 10.79.0.1/32 dev lo && ip address add fd79::1/128 dev svc0 nodad \
     preferred_lft 0 && ip route add 10.78.0.102 dev svc0 src 10.79.0.1 && ip route add fd78::102 dev svc0 src fd79::1";
@@ -47,6 +52,11 @@ const BEFORE_RETRANSMISSION: Duration = Duration::from_millis(900);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the first four tickle ACKs take.
 const WATCH: Duration = Duration::from_millis(1200);
+/// A new holder walks its sockets for 2 s.
+const WALKS_AFTER_TAKEOVER: Duration = Duration::from_millis(2500);
+const ROUTINE_WALK: Duration = Duration::from_secs(5);
+/// A closed connection stays listed for 2 s.
+const UNLISTED_WITHIN: Duration = Duration::from_millis(3500);
 
 fn start(node: &Node<'_>) -> Result<()> {
     let env = vec![("RINGBEAT_LOG".to_owned(), "info,ringbeatd::address::reset=debug".to_owned())];
@@ -59,7 +69,7 @@ fn configuration(banned: &[&str]) -> String {
     let mut text = "[cluster]\nstonith_enabled = false\n".to_owned();
     for (index, address) in RESETTING.into_iter().chain([PLAIN]).enumerate() {
         let prefix = if address.contains(':') { 64 } else { 24 };
-        let option = if address == PLAIN { "" } else { ", reset_connections = true" };
+        let option = if address == PLAIN { ", reset_connections = false" } else { "" };
         text += &format!(
             "[[resource]]\nname = 'ip{index}'\nkind = 'address'\n\
              parameters = {{ address = '{address}/{prefix}', interface = 'svc0'{option} }}\n"
@@ -75,17 +85,24 @@ fn configuration(banned: &[&str]) -> String {
     text
 }
 
-fn cluster(ctx: &Ctx, banned: &[&str]) -> Result<Lab> {
+/// Starts the nodes with these `[[address]]` tables.
+fn nodes(ctx: &Ctx, entries: &str) -> Result<Lab> {
     let mut spec = LabSpec { addresses: Vec::new(), ..ctx.spec() };
     patient(&mut spec);
     let lab = Lab::up(spec)?;
     shell(&lab.client(), ROUTED_CLIENT)?;
     for node in lab.nodes() {
         shell(&node, ROUTES_TO_CLIENT)?;
+        configure(&node, |text| format!("{text}\n{entries}"))?;
         start(&node)?;
     }
     all_up(&lab)?;
     whole(&lab)?;
+    Ok(lab)
+}
+
+fn cluster(ctx: &Ctx, banned: &[&str]) -> Result<Lab> {
+    let lab = nodes(ctx, "")?;
     apply(&lab.node("n1")?, &configuration(banned))?;
     holds(&lab.node("n1")?)?;
     Ok(lab)
@@ -134,6 +151,13 @@ impl Session {
         let read = (&self.client).read(&mut [0]).map_err(|error| error.kind());
         ensure!(read == Err(ErrorKind::ConnectionReset), "{} was not reset: {read:?}", self.address);
         Ok(boottime_ns())
+    }
+
+    fn still_waits(&self) -> Result<()> {
+        self.client.set_read_timeout(Some(WATCH))?;
+        let read = (&self.client).read(&mut [0]).map_err(|error| error.kind());
+        ensure!(read == Err(ErrorKind::WouldBlock), "with the option off: {read:?}");
+        Ok(())
     }
 
     fn works(&self) -> Result<()> {
@@ -196,17 +220,120 @@ fn crash(ctx: &mut Ctx) -> Result<()> {
     all_reset(ctx, &lab, &sessions, &n2, || lab.crash("n1").map(drop))?;
 
     ctx.step(
-        "new connections survive the repeats, and the client of an address without the option still waits",
+        "new connections survive the repeats, and the client of an address with the option off still waits",
     );
     holds(&n2)?;
     let sessions = Session::open(&lab, &n2, &RESETTING)?;
-    plain.client.set_read_timeout(Some(WATCH))?;
-    let read = (&plain.client).read(&mut [0]).map_err(|error| error.kind());
-    ensure!(read == Err(ErrorKind::WouldBlock), "without the option: {read:?}");
+    plain.still_waits()?;
     sessions.iter().try_for_each(Session::works)?;
 
     ctx.step("the connections that were reset leave the list");
     has_lists(&lab.node("n3")?, &RESETTING, 1)?;
+    lab.down()
+}
+
+/// `[[address]]` entries reset connections too, and a reload changes that without moving them.
+fn file_entries(ctx: &mut Ctx) -> Result<()> {
+    let [v4, v6, reloaded, _] = RESETTING;
+    let off = "reset_connections = false\n";
+    let entry = |(address, prefix, option): (&str, u8, &str)| {
+        format!("[[address]]\naddress = '{address}/{prefix}'\ninterface = 'svc0'\nfailback = true\n{option}")
+    };
+    let lab =
+        nodes(ctx, &[(reloaded, 24, off), (PLAIN, 24, off), (v4, 24, ""), (v6, 64, "")].map(entry).concat())?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    wait("n1 holds the addresses", || Ok(status(&n1)?.addresses.iter().all(|it| it.here == "open")))?;
+    let sessions = Session::open(&lab, &n1, &[v4, v6, reloaded])?;
+    let plain = Session::open(&lab, &n1, &[PLAIN])?.remove(0);
+    has_lists(&n2, &[v4, v6], 1)?;
+
+    ctx.step("a reload turns the option on, node by node");
+    for node in [&n2, &lab.node("n3")?, &n1] {
+        configure(node, |text| text.replacen(off, "", 1))?;
+        let reload = client(node)?.reload(false)?;
+        ensure!(reload.needs_restart.is_empty(), "{reload:?}");
+    }
+    has_lists(&n2, &[reloaded], 1)?;
+    sessions.iter().try_for_each(Session::works)?;
+    all_reset(ctx, &lab, &sessions, &n2, || lab.crash("n1").map(drop))?;
+    plain.still_waits()?;
+    lab.down()
+}
+
+fn walks(node: &Node<'_>) -> Result<usize> {
+    Ok(node.log_tail(usize::MAX)?.matches("walked the host's TCP sockets").count())
+}
+
+/// The list follows connections that open, close and abort, without a walk for each.
+fn reports(ctx: &mut Ctx) -> Result<()> {
+    const ROUNDS: usize = 6;
+    let lab = cluster(ctx, &[])?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    thread::sleep(WALKS_AFTER_TAKEOVER);
+    let (began, walks_before, mut sessions) = (Instant::now(), walks(&n1)?, Vec::new());
+    for round in 1..=ROUNDS {
+        sessions.extend(Session::open(&lab, &n1, &RESETTING)?);
+        has_lists(&n2, &RESETTING, round)?;
+    }
+
+    ctx.step("clients abort some connections, and the server does not notice");
+    let mut servers: Vec<TcpStream> = Vec::new();
+    for Session { client, server, .. } in sessions.drain(..RESETTING.len()) {
+        SockRef::from(&client).set_linger(Some(Duration::ZERO))?;
+        servers.push(server);
+    }
+    let aborted = Instant::now();
+    has_lists(&n2, &RESETTING, ROUNDS - 1)?;
+    ensure!(aborted.elapsed() < UNLISTED_WITHIN, "they were listed for {:?}", aborted.elapsed());
+
+    ctx.step("the others are closed");
+    drop(sessions);
+    has_lists(&n2, &RESETTING, 0)?;
+    let (count, elapsed) = (walks(&n1)? - walks_before, began.elapsed());
+    ensure!(count <= 1 + elapsed.div_duration_f64(ROUTINE_WALK) as usize, "{count} walks in {elapsed:?}");
+    lab.down()
+}
+
+/// Half-open connections are not listed, and keep no real one out of the list.
+fn syn_flood(ctx: &mut Ctx) -> Result<()> {
+    const FLOODED_PORT: u16 = PORT + 1;
+    const REAL: usize = 50;
+    let lab = cluster(ctx, &[])?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    let _listener = n1.in_network(|| TcpListener::bind(("::", FLOODED_PORT)))??;
+    let rules = format!(
+        "add table inet deaf; add chain inet deaf input {{ type filter hook input priority 0; }}; \
+         add rule inet deaf input tcp sport {FLOODED_PORT} drop"
+    );
+    shell(&lab.client(), &format!("nft '{rules}'"))?;
+    thread::sleep(WALKS_AFTER_TAKEOVER);
+    let target: SockAddr = SocketAddr::new(RESETTING[0].parse()?, FLOODED_PORT).into();
+    let flood = |count: usize| -> Result<()> {
+        let send_syn = |_| {
+            Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None).map(|it| drop(it.connect(&target)))
+        };
+        Ok(lab.client().in_network(|| (0..count).try_for_each(send_syn))??)
+    };
+
+    ctx.step("a flood alone causes hardly any walk");
+    let (mut ear, walks_before) = (Ear::on(&n1)?, walks(&n1)?);
+    for _ in 0..10 {
+        flood(3000)?;
+        thread::sleep(Duration::from_millis(50));
+    }
+    let count: usize = walks(&n1)? - walks_before;
+    ensure!(count <= 2, "{count} walks");
+
+    ctx.step("connections open while the gate's buffer is full");
+    let mut sessions: Vec<Session> = Vec::new();
+    for _ in 0..5 {
+        flood(6000)?;
+        sessions.extend(Session::open(&lab, &n1, &[RESETTING[0]; REAL / 5])?);
+    }
+    has_lists(&n2, &RESETTING[..1], REAL)?;
+    ensure!(walks(&n1)? > walks_before + count, "the flood has not filled the buffer");
+    ensure!(ear.told()?.iter().all(|event| event.kind != "peer_down"), "n1 has lost a peer");
+    all_reset(ctx, &lab, &sessions, &n2, || lab.crash("n1").map(drop))?;
     lab.down()
 }
 
@@ -223,7 +350,7 @@ fn timestamps(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// A planned move also covers connections that are younger than a scan.
+/// A planned move also covers connections that are younger than an update of the list.
 fn planned_move(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, &[])?;
     let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);

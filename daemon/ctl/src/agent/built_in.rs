@@ -10,7 +10,7 @@ const ADDRESS: &ParameterTable = &[
     ("interface", None, "Its interface, if not the one whose network contains it"),
     ("label", None, "The label of an IPv4 address, as in eth0:web"),
     ("routes", None, "A list of routes that follow the address"),
-    ("reset_connections", None, "Whether the new holder resets the clients' TCP connections"),
+    ("reset_connections", Some("true"), "Whether the new holder resets the clients' TCP connections"),
     ("hot_standby", None, "Whether the next holder keeps the address behind a closed gate"),
     ("rules", None, "A list of routing rules that follow the address"),
     ("mac", None, "A virtual MAC address"),

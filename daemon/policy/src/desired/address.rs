@@ -51,6 +51,11 @@ impl Resource {
             || ["conflict_probes", "claim"].iter().all(|it| !self.parameters.contains_key(*it))
     }
 
+    /// Whether a new holder of the address resets the clients' TCP connections.
+    pub fn resets_connections(&self) -> bool {
+        self.flag("reset_connections") || !self.parameters.contains_key("reset_connections")
+    }
+
     /// Whether both have the same link-local address, on different interfaces.
     pub fn is_on_other_link(&self, other: &Self) -> bool {
         self.address().is_some_and(|address| is_link_local(address) && other.address() == Some(address))

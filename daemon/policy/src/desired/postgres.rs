@@ -114,12 +114,10 @@ impl Resource {
             self.parameters.extract_if(.., |key, _| ADDRESS_PARAMETERS.contains(&key.as_str())).collect();
         let meta =
             Meta { is_managed: self.meta.is_managed, maintenance: self.meta.maintenance, ..Meta::default() };
-        let mut address = Self { name, kind: Some(Kind::Address), parameters, meta, ..Self::default() };
+        let address = Self { name, kind: Some(Kind::Address), parameters, meta, ..Self::default() };
         self.parameters.extend(
             address.parameters.get_key_value("address").map(|(key, value)| (key.clone(), value.clone())),
         );
-        // A client that waits for the answer of a dead primary would never notice the failover.
-        address.parameters.entry("reset_connections".to_owned()).or_insert_with(|| "true".into());
         address
     }
 
@@ -173,7 +171,7 @@ mod tests {
             .map(|it| (it.name.as_str(), Vec::from_iter(it.parameters.keys().map(String::as_str))));
         assert_eq!(
             Vec::from_iter(keys),
-            [("db", vec!["address", "port"]), ("db-ip", vec!["address", "interface", "reset_connections"])]
+            [("db", vec!["address", "port"]), ("db-ip", vec!["address", "interface"])]
         );
         assert_eq!(Vec::from_iter(desired.leased_primaries()), ["db"]);
         assert_eq!(desired.locations[0].resource, "db-clone");

@@ -29,7 +29,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts the service, and shows what becomes of it. Returns the node that serves at the end.
 pub(super) fn show(lab: &Lab, crashes: NonZeroUsize, story: &mut Vec<String>) -> Result<String> {
-    let desired = shop()?.replacen(r#""svc0""#, r#""svc0", reset_connections = true"#, 1);
+    let desired = shop()?;
     println!("\nThe cluster configuration (ringbeat config apply):\n");
     desired.lines().for_each(|line| println!("  {line}"));
     let asked_ns = boottime_ns();

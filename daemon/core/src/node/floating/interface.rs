@@ -143,6 +143,8 @@ pub struct ConfiguredAddress {
 pub enum Input {
     /// These `[[address]]` entries are in force. The supervisor has closed the gates of the others.
     List(Vec<ConfiguredAddress>),
+    /// Those of the entries that have `reset_connections`.
+    ResettingEntries(BTreeSet<IpAddr>),
     /// The gate table as the previous daemon left it. Of the addresses that it held, only the `kept` ones stay.
     TakeOver { table: Vec<(IpAddr, GateEntry)>, kept: BTreeSet<IpAddr> },
     /// See [`supervisor::Output::Gate`].

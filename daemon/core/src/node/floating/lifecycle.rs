@@ -50,6 +50,10 @@ pub(super) struct Lifecycle {
     removals: Vec<Removal>,
     removing: usize,
     routes: Routes,
+    /// The `[[address]]` entries with `reset_connections`.
+    resetting_entries: BTreeSet<IpAddr>,
+    /// Those and the resources with it, as the address thread knows them.
+    resetting: BTreeSet<IpAddr>,
     verification: Verification,
     /// Whether the table of virtual MAC addresses is out of date; none until the cluster configuration is known.
     are_macs_outdated: Option<bool>,
@@ -169,7 +173,7 @@ impl Lifecycle {
             self.outputs.push_back(Output::Controller(ToController::RoutingError { address, error: None }));
         }
         self.removals.push(removal);
-        if was_announced && self.routes.options.resetting.contains(&scope::plain(address)) {
+        if was_announced && self.resetting.contains(&scope::plain(address)) {
             self.outputs.push_back(Output::Command(Command::EndResets(scope::plain(address))));
         }
         if let Err(why) = self.point(address, host)
@@ -211,18 +215,30 @@ impl Lifecycle {
     }
 
     pub(super) fn configure(&mut self, options: AddressOptions) {
-        if options.resetting != self.routes.options.resetting {
-            let added = &options.resetting - &self.routes.options.resetting;
-            self.outputs.push_back(Output::Command(Command::ResetConnections(options.resetting.clone())));
-            // After a graceful restart, the configuration may come later than the announcements that resets wait for.
-            self.announce(
-                |it| it.announcements.is_some() && added.contains(&scope::plain(it.address.addr())),
-                ..,
-            );
-        }
         self.routes.configure(options);
+        self.update_resetting();
         self.are_macs_outdated = Some(true);
         self.delete_unwanted_routes();
+    }
+
+    pub(super) fn set_resetting_entries(&mut self, addresses: BTreeSet<IpAddr>) {
+        self.resetting_entries = addresses;
+        self.update_resetting();
+    }
+
+    fn update_resetting(&mut self) {
+        let resetting: BTreeSet<IpAddr> = &self.routes.options.resetting | &self.resetting_entries;
+        if resetting == self.resetting {
+            return;
+        }
+        let added: BTreeSet<IpAddr> = &resetting - &self.resetting;
+        self.resetting.clone_from(&resetting);
+        self.outputs.push_back(Output::Command(Command::ResetConnections(resetting)));
+        // After a graceful restart, the configuration may come later than the announcements that resets wait for.
+        self.announce(
+            |it| it.announcements.is_some() && added.contains(&scope::plain(it.address.addr())),
+            ..,
+        );
     }
 
     /// To be called after each input, so that an address has its virtual MAC address before it is added or announced.

@@ -101,6 +101,7 @@ impl FloatingIps {
                 }
                 list.follow(entries, table, host);
             }
+            Input::ResettingEntries(addresses) => table.set_resetting_entries(addresses),
             Input::TakeOver { table: entries, kept } => {
                 Resources::take_over(entries, &kept, table, host);
                 list.take_over(table, supervisor, host);

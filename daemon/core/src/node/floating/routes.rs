@@ -87,7 +87,7 @@ impl AddressOptions {
             if let Some(label) = resource.parameters.get("label").and_then(|label| label.text()) {
                 options.labels.insert(address, label.to_owned());
             }
-            options.resetting.extend(resource.flag("reset_connections").then_some(plain));
+            options.resetting.extend(resource.resets_connections().then_some(plain));
             options.unprobed.extend((!resource.has_conflict_probes()).then_some(address));
             options.macs.extend(resource.mac().map(|mac| (address, mac)));
             options.shared.extend((is_link_local(plain) && !link_local.insert(plain)).then_some(plain));

@@ -83,7 +83,7 @@ resource_stickiness = 100
 [[resource]]
 name = "address"
 kind = "address"
-parameters = {{ address = "{}/24", interface = "svc0", reset_connections = true }}
+parameters = {{ address = "{}/24", interface = "svc0" }}
 "#,
             web::ADDRESS
         );
