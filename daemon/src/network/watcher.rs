@@ -168,8 +168,9 @@ impl NetworkWatcher {
     fn wait(&self) {
         let mut fds = vec![PollFd::new(&self.nudge, PollFlags::IN)];
         fds.extend(self.notes.iter().map(|notes| PollFd::from_borrowed_fd(notes.fd(), PollFlags::IN)));
-        let _ = poll(&mut fds, Some(&timespec(UPDATE_NS)));
-        thread::sleep(SETTLE);
+        if poll(&mut fds, Some(&timespec(UPDATE_NS))) != Ok(0) {
+            thread::sleep(SETTLE);
+        }
         self.nudge.clear();
         if self.notes.as_ref().is_none_or(Subscription::drain) {
             self.renew_snapshot();

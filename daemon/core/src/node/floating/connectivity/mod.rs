@@ -182,7 +182,7 @@ impl Connectivity {
             network.set_heartbeats(link.is_some_and(|id| links >> id & 1 == 1), timeout_ns, now_ns);
         }
         let mut context = self.context(table, host);
-        if self.next_timeout() <= now_ns {
+        if self.networks.values().any(|network| network.next_timeout(peers) <= now_ns) {
             self.take_answers(&mut context);
         }
         for (name, network) in &mut self.networks {
@@ -215,7 +215,7 @@ impl Connectivity {
     }
 
     pub(super) fn next_timeout(&self) -> u64 {
-        self.networks.values().map(|network| network.next_timeout(self.peers)).min().unwrap_or(u64::MAX)
+        self.networks.values().map(|network| network.next_wakeup(self.peers)).min().unwrap_or(u64::MAX)
     }
 
     fn has_stalled(&self, now_ns: u64) -> bool {

@@ -4,6 +4,7 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
+use ringbeat_cluster::limits::IDLE_ROUND_NS;
 use ringbeat_policy::signal::PortFault;
 
 use super::super::backoff::Backoff;
@@ -241,6 +242,21 @@ impl ClientNetwork {
         }
     }
 
+    /// The latest time for the next tick. A round of a calm network can wait until the main loop wakes for another reason.
+    pub(super) fn next_wakeup(&self, peers: u64) -> u64 {
+        let slack_ns: u64 = if self.is_calm() { IDLE_ROUND_NS } else { 0 };
+        self.next_timeout(peers).saturating_add(slack_ns)
+    }
+
+    /// Whether heartbeats stand in for the steady probes, the routers answer, and no peer waits for a proof.
+    fn is_calm(&self) -> bool {
+        self.has_heartbeats
+            && self.verdict == Verdict::Connected
+            && self.router.misses == 0
+            && self.poll_ns.is_none()
+            && self.questions.is_empty()
+    }
+
     /// Heartbeats on this interface are answers too, and their end begins the urgent rounds at once.
     pub(super) fn set_heartbeats(&mut self, are_heard: bool, timeout_ns: u64, now_ns: u64) {
         let were_heard = std::mem::replace(&mut self.has_heartbeats, are_heard);
@@ -463,6 +479,10 @@ impl ClientNetwork {
                 (false, true) => SILENT_NS,
                 (false, false) => STEADY_NS,
             };
+        if self.is_calm() {
+            // Rounds that come late must not add up to a longer pause between the probes of the routers.
+            self.round_ns = self.round_ns.min(self.router_round_ns);
+        }
         if self.any.misses > 0 {
             // Each urgent question costs every peer a set of probes, and a switch may limit their rate.
             let is_urgent = is_urgent && self.any.better_peers() == 0;
