@@ -18,7 +18,7 @@ use rustix::net::sockopt::socket_peercred;
 
 use crate::sys::listener::listen;
 
-/// Connections at a time.
+/// Connections of other programs at a time. The reset thread has one more.
 const CLIENTS_MAX: usize = 128;
 /// A client for which so many bytes wait is not read from until it has read.
 const PUSHED_BACK: usize = 1 << 20;
@@ -363,7 +363,7 @@ impl Clients {
             let mut client = Client::new(stream, self.number(pid, &is_member));
             let refusal = if self.is_apart {
                 Some((Code::Apart, APART.to_owned()))
-            } else if self.clients.len() >= CLIENTS_MAX {
+            } else if self.clients.len() > CLIENTS_MAX {
                 Some((Code::Full, format!("the limit of {CLIENTS_MAX} CPG clients is reached")))
             } else {
                 None

@@ -90,7 +90,11 @@ fn messages_to_all(ctx: &mut Ctx) -> Result<()> {
     let own = clients[0].own();
     clients[0].leave(GROUP)?;
     ensure!(left(&mut clients[1], own)? == Reason::Leave);
-    ensure!(clients[1].list()?.len() == 1);
+    let groups = clients[1].list()?;
+    ensure!(
+        groups.iter().filter(|(name, _)| name[..] != *b"ringbeat.connections").count() == 1,
+        "{groups:?}"
+    );
     lab.down()
 }
 
@@ -195,9 +199,10 @@ fn nonsense(ctx: &mut Ctx) -> Result<()> {
         let _ = stream.write_all(&hello[..5]);
         halves.push(stream);
     }
-    wait("no more than may be are let in", || Ok(status(&node)?.ring.programs == 128))?;
+    // One is the daemon's own, for the connections of the floating IP.
+    wait("no more than may be are let in", || Ok(status(&node)?.ring.programs == 128 + 1))?;
     drop(halves);
-    wait("all of them are let go", || Ok(status(&node)?.ring.programs == 1))?;
+    wait("all of them are let go", || Ok(status(&node)?.ring.programs == 1 + 1))?;
     watcher.send(GROUP, b"still here")?;
     ensure!(message(&mut watcher)?.1 == b"still here", Broken("the message is not the next".to_owned()));
     lab.down()
