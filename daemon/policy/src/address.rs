@@ -6,6 +6,7 @@
 //! state; that is refused.
 
 use core::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::board::{Board, Cause, HostId, Shape, UnitId};
 use super::course::{Course, bar};
@@ -16,12 +17,24 @@ use super::steps::Drawing;
 impl Board<'_> {
     /// Those that may hold an address, and where.
     fn holders(&self, address: IpAddr) -> impl Iterator<Item = (UnitId, HostId)> + '_ {
-        let units = self.units.iter().enumerate().filter(|(_, found)| found.resource.is_some());
-        let places = units.flat_map(|(unit, found)| found.active.iter().map(move |host| (unit, *host)));
-        places.filter(move |(unit, host)| {
-            let told = self.record(*unit, *host).map_or(&[][..], |instance| &instance.addresses);
-            told.contains(&address) || told.is_empty() && self.address(*unit) == Some(address)
-        })
+        self.address_holders.get_or_init(|| self.find_holders()).get(&address).into_iter().flatten().copied()
+    }
+
+    fn find_holders(&self) -> BTreeMap<IpAddr, Vec<(UnitId, HostId)>> {
+        let mut holders: BTreeMap<IpAddr, Vec<(UnitId, HostId)>> = BTreeMap::new();
+        for (unit, found) in self.units.iter().enumerate().filter(|(_, found)| found.resource.is_some()) {
+            for host in &found.active {
+                let told = self.record(unit, *host).map_or(&[][..], |instance| &instance.addresses);
+                let mut addresses: BTreeSet<IpAddr> = told.iter().copied().collect();
+                if addresses.is_empty() {
+                    addresses.extend(self.address(unit));
+                }
+                for address in addresses {
+                    holders.entry(address).or_default().push((unit, *host));
+                }
+            }
+        }
+        holders
     }
 
     /// The other units that may hold the address of `unit` on the same link, and where.
@@ -49,6 +62,10 @@ impl Board<'_> {
         let is_address = |unit: &UnitId| {
             self.units[*unit].resource.is_some_and(|it| self.resources[it].kind == Some(Kind::Address))
         };
+        let count = || (0..self.units.len()).filter(is_address).count();
+        if *self.address_count.get_or_init(count) <= NODE_ADDRESSES_MAX {
+            return;
+        }
         let group = self.units[unit].parent.filter(|parent| self.units[*parent].shape == Shape::Group);
         let has_address: bool =
             is_address(&unit) || group.is_some_and(|group| self.units[group].members.iter().any(is_address));

@@ -5,7 +5,9 @@
 //! beside it each add one thing. Everything refers to everything by number, in the order of the configuration, so that
 //! the same input gives the same plan.
 
+use core::net::IpAddr;
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::bond::Bond;
@@ -42,6 +44,10 @@ pub(super) struct Board<'a> {
     pub(super) waiting: BTreeSet<(usize, HostId)>,
     pub(super) waits: Vec<Wait>,
     pub(super) remarks: Vec<String>,
+    /// How many singles are floating IPs.
+    pub(super) address_count: OnceCell<usize>,
+    /// By address, the singles that may hold it, and where. It is filled at its first use, when all activity is known.
+    pub(super) address_holders: OnceCell<BTreeMap<IpAddr, Vec<(UnitId, HostId)>>>,
     /// How many placements wait for the one in progress.
     pub(super) depth: u32,
     pub(super) mutation: Mutation,

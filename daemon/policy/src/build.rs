@@ -4,6 +4,7 @@
 //! with the view that the node is not in; what needs fencing is still there until the node is fenced.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::board::{Board, Copies, Host, HostId, Reason, Record, Shape, Unit, UnitId};
@@ -50,6 +51,8 @@ impl<'a> Board<'a> {
             waiting: BTreeSet::new(),
             waits: Vec::new(),
             remarks: Vec::new(),
+            address_count: OnceCell::new(),
+            address_holders: OnceCell::new(),
             depth: 0,
             mutation,
         };
