@@ -15,3 +15,4 @@ pub mod fencing;
 #[doc(hidden)]
 pub mod mutation;
 pub mod node;
+mod work;

@@ -44,6 +44,10 @@ pub enum Mutation {
     LostIsClean,
     /// A report says what runs, and not what is under way.
     FlightForgotten,
+    /// A short report is completed from this member's pages, whatever their digests are.
+    PagesAssumed,
+    /// The plan for a node's loss is adopted although the records are not those that it was made for.
+    ForecastTrusted,
     /// What does not go as planned makes no new plan.
     SurprisesIgnored,
     /// The gate of services may open before all members have said what they run.

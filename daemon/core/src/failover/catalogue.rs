@@ -26,8 +26,12 @@ pub(super) struct Catalogue {
     pub(super) foreign: u64,
     /// See [`Config::is_pair`](super::Config::is_pair).
     pub(super) is_pair: bool,
-    /// Some resource needs fencing.
-    pub(super) has_fenced: bool,
+    /// Some resource is a floating IP that the lease protects.
+    pub(super) has_leased_address: bool,
+    /// See [`Desired::longest_delay_ms`].
+    pub(super) longest_delay_ms: u64,
+    /// A group, a clone, a template or the defaults have `allow_migrate`.
+    may_inherit_migration: bool,
     /// The resources whose primary the lease protects.
     pub(super) leased_primaries: Vec<Key>,
     /// Those, and the systemd units that the lease protects.
@@ -129,13 +133,17 @@ impl Catalogue {
             };
             resources.insert(found.name.clone(), entry);
         }
-        let has_fenced = resources.values().any(|entry| entry.fence == Fence::Required);
+        let has_leased_address: bool = resources
+            .values()
+            .any(|entry| entry.resource.kind == Some(Kind::Address) && entry.fence == Fence::Lease);
         let leased_primaries: Vec<Key> = desired.leased_primaries().map(Key::of).collect();
         let leased_agents: Vec<Key> = desired.leased_agents().map(Key::of).collect();
         Self {
             version,
             resources,
-            has_fenced,
+            has_leased_address,
+            longest_delay_ms: desired.longest_delay_ms(),
+            may_inherit_migration: is_inheritable(&desired),
             leased_primaries,
             leased_agents,
             foreign: foreign.0,
@@ -279,10 +287,6 @@ impl Catalogue {
         self.is_address(name) && self.fence(name) == Some(Fence::Lease)
     }
 
-    pub(super) fn has_leased_address(&self) -> bool {
-        self.desired.resources.iter().any(|resource| self.is_leased_address(&resource.name))
-    }
-
     /// Copies that are all alike are known by their node alone.
     pub(super) fn key(&self, resource: &str, copy: Option<u32>) -> Key {
         let unique = self.resources.get(resource).is_some_and(|entry| entry.unique);
@@ -387,7 +391,7 @@ impl Staleness {
 /// It has `allow_migrate`, or may inherit it.
 pub(super) fn is_migratable(key: &Key, catalogue: &Catalogue) -> bool {
     let own = catalogue.resource(&key.resource).and_then(|it| it.meta.allow_migrate);
-    own == Some(true) || is_inheritable(&catalogue.desired)
+    own == Some(true) || catalogue.may_inherit_migration
 }
 
 fn is_inheritable(desired: &Desired) -> bool {

@@ -9,6 +9,7 @@
 use ringbeat_policy::desired::Role;
 
 use super::interface::Output;
+use super::message::{Key, Record};
 use super::primary::keeps_gate_shut;
 use super::queries::Member;
 use crate::mutation::Mutation;
@@ -26,33 +27,41 @@ impl ServiceGate {
             return None;
         }
         self.is_open = member.context.mutation == Mutation::OpenedEarly
-            || member.source.book.is_whole() && !is_doubled(member) && !has_superseded_primary(member);
+            || member.source.book.is_whole() && !has_conflict(member);
         self.is_open.then_some(Output::Open { view: member.context.view })
     }
 }
 
-fn has_superseded_primary(member: Member<'_>) -> bool {
-    let mut gated = member.executor.gated(member.context.catalogue.as_deref());
-    gated.any(|(key, record)| keeps_gate_shut(member, key, record))
+/// Whether something behind the gate is a superseded primary, or runs on another member too.
+fn has_conflict(member: Member<'_>) -> bool {
+    let gated: Vec<(&Key, &Record)> = member.executor.gated(member.context.catalogue.as_deref()).collect();
+    !gated.is_empty() && is_doubled(member, &gated) || gated.iter().any(|(key, record)| keeps_gate_shut(member, key, record))
 }
 
-/// Something that runs here under the lease runs, or is being started, on another member too.
-fn is_doubled(member: Member<'_>) -> bool {
-    member.executor.gated(member.context.catalogue.as_deref()).any(|(key, record)| {
-        // An address is one thing under whatever name.
-        if member.context.mutation != Mutation::NameAlone && member.shares_address(key, record) {
-            return true;
-        }
-        if member.source.book.has_other_shape(member.context.config.own, key) {
-            return true;
-        }
+/// Something that runs here under the lease runs, or is being started, on another member too. `gated` is sorted.
+fn is_doubled(member: Member<'_>, gated: &[(&Key, &Record)]) -> bool {
+    // An address is one thing under whatever name.
+    if member.context.mutation != Mutation::NameAlone && member.shares_address(gated) {
+        return true;
+    }
+    let is_rival = |(key, record): (&Key, &Record), (other_key, other): (&Key, &Record)| {
+        // One of the two runs it with numbers. A node that was away may not know yet which shape is wanted.
+        let has_other_shape: bool = key.copy.is_some() != other_key.copy.is_some();
         let lone =
             member.context.catalogue.as_ref().map_or(Some(Role::Started), |known| known.lone(&key.resource));
-        let Some(lone) = lone.filter(|lone| record.reaches(*lone)) else { return false };
-        member
-            .source
-            .book
-            .runners(key)
-            .any(|(slot, other)| slot != member.context.config.own && other.reaches(lone))
-    })
+        has_other_shape || key == other_key && lone.is_some_and(|lone| record.reaches(lone) && other.reaches(lone))
+    };
+    // Each member's records are sorted too, so one pass over both finds the same names.
+    for other_records in member.source.book.pages_beside(member.context.config.own) {
+        let mut rest: &[(&Key, &Record)] = gated;
+        for other in other_records.iter().filter(|(_, record)| record.is_active()) {
+            let passed: usize = rest.iter().take_while(|(key, _)| key.resource < other.0.resource).count();
+            rest = &rest[passed..];
+            let mut same = rest.iter().take_while(|(key, _)| key.resource == other.0.resource);
+            if same.any(|own| is_rival(*own, other)) {
+                return true;
+            }
+        }
+    }
+    false
 }

@@ -4,6 +4,8 @@
 //! that is only cut off, or silenced by its gate, keeps them. This file takes them away. `docs/design/lease.md` lists what an
 //! agent may therefore assume.
 
+use std::collections::BTreeSet;
+
 use ringbeat_policy::desired::{Fence, NoQuorumPolicy, Properties, Role};
 use ringbeat_policy::plan::Task;
 use ringbeat_policy::signal::{NodeSignal, SignalKind};
@@ -15,6 +17,7 @@ use super::interface::Act;
 use super::message::Key;
 use super::primary::keeps_gate_shut;
 use super::queries::Member;
+use super::status::{ChangeMark, Scope};
 use crate::mutation::Mutation;
 
 /// How far the cluster trusts the agent that runs an action.
@@ -30,6 +33,17 @@ pub enum InstanceState {
     CutOff,
     /// The cluster may have replaced it while its node was away.
     InDoubt,
+}
+
+/// The part of [`Failover::agent_status`] that may have changed.
+#[derive(Clone, Debug)]
+pub struct StatusUpdate {
+    /// All nodes, and the instances of `resources`.
+    pub status: Status,
+    /// None for all.
+    pub resources: Option<BTreeSet<String>>,
+    /// For the next update.
+    pub mark: ChangeMark,
 }
 
 impl Member<'_> {
@@ -103,7 +117,7 @@ impl Member<'_> {
         let book = self.source.book;
         let absent = book.nodes.iter().filter(|(slot, _)| !self.context.view.has(**slot));
         absent
-            .flat_map(|(_, node)| &node.records)
+            .flat_map(|(_, node)| node.records.unusual())
             .any(|(key, record)| record.reaches(Role::Promoted) && !book.has_serving_primary(key))
     }
 
@@ -141,8 +155,37 @@ impl Member<'_> {
 impl Failover {
     /// The status as agents may query it, without the instances that are lost or in doubt.
     pub fn agent_status(&self, now_ns: u64) -> Option<Status> {
-        let mut status: Status = self.status(now_ns)?;
+        self.agent_status_of(Scope::All, now_ns)
+    }
+
+    /// The same for the resources that may have changed since an earlier update. The others may differ too if a node's entry has
+    /// changed in more than the length of its absence.
+    pub fn agent_status_since(&self, mark: Option<ChangeMark>, now_ns: u64) -> Option<StatusUpdate> {
+        let (source, catalogue) = (self.source(), self.source().known()?);
+        let mut resources: Option<BTreeSet<String>> = mark.and_then(|mark| source.changes().since(mark));
+        if let Some(resources) = &mut resources {
+            // A primary in doubt changes its node's attributes, and a lost instance leaves the status when its delay is over.
+            resources.extend(catalogue.leased_primaries.iter().map(|key| key.resource.clone()));
+            let outline: Status = source.status_of(catalogue, Scope::Only(&BTreeSet::new()), now_ns)?;
+            for (slot, name) in
+                self.context.resource_nodes().filter(|(slot, _)| !self.context.view.has(*slot))
+            {
+                if outline.nodes.iter().any(|node| node.name == name && node.unreachable_ms.is_some()) {
+                    let active =
+                        source.book.nodes.get(&slot)?.records.iter().filter(|(_, it)| it.is_active());
+                    resources.extend(active.map(|(key, _)| key.resource.clone()));
+                }
+            }
+            resources.extend(outline.instances.into_iter().map(|instance| instance.resource));
+        }
+        let status: Status =
+            self.agent_status_of(resources.as_ref().map_or(Scope::All, Scope::Only), now_ns)?;
+        Some(StatusUpdate { status, resources, mark: source.changes().mark() })
+    }
+
+    fn agent_status_of(&self, scope: Scope<'_>, now_ns: u64) -> Option<Status> {
         let catalogue: &Catalogue = self.source().known()?;
+        let mut status: Status = self.source().status_of(catalogue, scope, now_ns)?;
 
         // An attribute that was set here a moment ago may still be on its way through the ring.
         let own_name: &str = &self.context.config.peers.get(&self.context.config.own)?.name;

@@ -43,9 +43,9 @@ pub(super) fn review(member: Member<'_>) -> Vec<ExecutorInput<'static>> {
 /// Whether this instance behind the gate is, or may be, a superseded primary.
 pub(super) fn keeps_gate_shut(member: Member<'_>, key: &Key, record: &Record) -> bool {
     // What the previous daemon has left has no role until it is probed.
-    let may_be_primary: bool = record.role == Role::Started || member.executor.was_primary(key);
+    let may_be_primary = || record.role == Role::Started || member.executor.was_primary(key);
     let may_be_superseded: bool =
-        member.executor.has_leased_primary(key) && may_be_primary && is_in_doubt(member, key);
+        is_in_doubt(member, key) && member.executor.has_leased_primary(key) && may_be_primary();
     (may_be_superseded || member.executor.has_given_up(key))
         && member.context.mutation != Mutation::SupersededOpens
 }

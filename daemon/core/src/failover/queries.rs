@@ -190,42 +190,39 @@ impl<'a> Member<'a> {
     pub fn is_held_elsewhere(self, key: &Key) -> bool {
         self.runs_elsewhere(key)
             || self.source.book.is_whole()
-                && self.executor.records().get(key).is_some_and(|it| self.shares_address(key, it))
+                && self.executor.records().get(key).is_some_and(|it| self.shares_address(&[(key, it)]))
     }
 
-    /// Whether another member may hold an address of this record on the same link.
-    pub(super) fn shares_address(self, key: &Key, record: &Record) -> bool {
-        let configured = |key: &Key, record: &Record| {
+    /// Whether another member may hold an address of one of these records on the same link.
+    pub(super) fn shares_address(self, records: &[(&Key, &Record)]) -> bool {
+        let configured = |(key, record): (&Key, &Record)| {
             self.context
                 .catalogue
                 .as_ref()
                 .filter(|it| it.digest(&key.resource) == record.definition)?
                 .resource(&key.resource)
         };
-        record.addresses.iter().any(|address| {
-            let mut others = self
-                .source
-                .book
-                .active_beside(self.context.config.own)
-                .filter(|(_, it)| it.addresses.contains(address));
-            others.any(|(other, theirs)| {
-                configured(key, record)
-                    .zip(configured(other, theirs))
-                    .is_none_or(|(one, two)| !one.is_on_other_link(two))
+        let mut holders: BTreeMap<IpAddr, Vec<(&Key, &Record)>> = BTreeMap::new();
+        for own in records {
+            for address in &own.1.addresses {
+                holders.entry(*address).or_default().push(*own);
+            }
+        }
+        let others = self.source.book.pages_beside(self.context.config.own).flatten();
+        let mut others = others.filter(|(_, record)| !record.addresses.is_empty() && record.is_active());
+        !holders.is_empty()
+            && others.any(|other| {
+                other.1.addresses.iter().filter_map(|address| holders.get(address)).flatten().any(|own| {
+                    configured(*own)
+                        .zip(configured(other))
+                        .is_none_or(|(one, two)| !one.is_on_other_link(two))
+                })
             })
-        })
     }
 
     /// Whether something has started on this node that runs on only one.
     pub fn is_holder(self) -> bool {
-        let lone = |key: &Key| {
-            self.context.catalogue.as_ref().map_or(Some(Role::Started), |it| it.lone(&key.resource))
-        };
-        self.executor
-            .records()
-            .iter()
-            .filter(|(_, record)| record.role.is_active())
-            .any(|(key, record)| self.is_started(key) && lone(key).is_some_and(|it| record.reaches(it)))
+        self.executor.is_holder(self.context.catalogue.as_deref())
     }
 
     /// Whether this node is known to run nothing, so that it can be lost without a fencing.
@@ -310,7 +307,7 @@ impl<'a> Member<'a> {
 
     /// What is kept from this node because it did not start here, in this life or in one before.
     pub fn failed_starts(self) -> impl Iterator<Item = &'a Key> {
-        self.executor.records().iter().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
+        self.executor.records().unusual().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
     }
 
     /// Whether a resource in a crash loop had run here for a while before it was given up.
@@ -321,7 +318,7 @@ impl<'a> Member<'a> {
     /// What has failed on this node and does not run here, though no start has failed.
     pub fn failed_runs(self) -> impl Iterator<Item = &'a Key> {
         let has_failed = |it: &Record| it.fail_count > 0 && !it.start_failed && !it.is_active();
-        self.executor.records().iter().filter(move |(_, record)| has_failed(record)).map(|(key, _)| key)
+        self.executor.records().unusual().filter(move |(_, record)| has_failed(record)).map(|(key, _)| key)
     }
 
     /// All that this node does not know of by itself was looked for here since it started.

@@ -1,6 +1,6 @@
 //! Which role gets each input, and where the outputs of each role go.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringbeat_common::view::View;
@@ -10,7 +10,7 @@ use super::coordinator::{CoordinatorInput, CoordinatorOutput};
 use super::executor::{ExecutorInput, ExecutorOutput};
 use super::gate::ServiceGate;
 use super::interface::{Authority, Input, Output, Peer};
-use super::message::{Fact, Message};
+use super::message::{Fact, Key, Message};
 use super::news::News;
 use super::primary;
 use super::queries::Member;
@@ -23,6 +23,18 @@ const FACTS_MAX: usize = 256;
 
 impl Failover {
     pub(super) fn route(&mut self, input: Input) {
+        // These change the cluster status only through messages, which name what they change.
+        if !matches!(
+            input,
+            Input::Deliver { .. }
+                | Input::Outcome { .. }
+                | Input::HardFailure { .. }
+                | Input::Changed { .. }
+                | Input::Withdrawn { .. }
+                | Input::Timeout
+        ) {
+            self.status.note_any_change();
+        }
         let input: ExecutorInput<'_> = match input {
             // The ring, and changes of the context.
             Input::Deliver { from, bytes } => return self.deliver(from, bytes),
@@ -152,6 +164,10 @@ impl Failover {
         match event {
             StatusEvent::Dispatched(order) => self.feed_executor(ExecutorInput::Order(order)),
             StatusEvent::Reported { unnotified } => self.feed_executor(ExecutorInput::Unnotified(unnotified)),
+            StatusEvent::PagesOwed(facts) => {
+                self.feed_executor(ExecutorInput::RepeatTerms(None));
+                self.send_report(&facts);
+            }
             StatusEvent::Cleaned { resource, slot } => {
                 self.feed_executor(ExecutorInput::Cleanup { resource, slot })
             }
@@ -227,8 +243,8 @@ impl Failover {
         }
         let Self { context, executor, status, coordinator, by_hand, gate, outputs, now_ns, .. } = self;
         status.settle(context, *now_ns);
-        executor.settle(context);
         let source: StatusSource<'_> = status.read(context);
+        executor.settle(context, source.known());
         if let Some(open) = gate.open(Member { context, executor, source }) {
             outputs.push(open);
         }
@@ -255,16 +271,23 @@ impl Failover {
         self.feed_coordinator(CoordinatorInput::ViewBegan { has_coordinated });
         self.feed_executor(ExecutorInput::ViewBegan);
 
+        let changes: Option<BTreeSet<Key>> =
+            self.status.own_page(&self.context).and_then(|page| self.executor.changes_to(page));
+        self.feed_executor(ExecutorInput::RepeatTerms(changes.as_ref()));
         let mut facts: Vec<Fact> =
-            self.executor.report(&self.context, before.members, self.status.merged_view());
-        facts.extend(self.status.report(&self.context, self.now_ns));
-        let mut parts = facts.chunks(FACTS_MAX).peekable();
-        while let Some(part) = parts.next() {
-            let is_last: bool = parts.peek().is_none();
-            self.outputs.submit(&self.context, Message::Report { is_last, facts: part.to_vec() });
-        }
+            self.executor.report(&self.context, before.members, self.status.merged_view(), changes.as_ref());
+        facts.extend(self.status.report(&self.context, changes.is_some(), self.now_ns));
+        self.send_report(&facts);
         self.feed_executor(ExecutorInput::Reported);
         self.by_hand.wish_again(&self.context, &mut self.outputs, self.now_ns);
+    }
+
+    fn send_report(&mut self, facts: &[Fact]) {
+        let parts: usize = facts.len().div_ceil(FACTS_MAX).max(1);
+        for part in 0..parts {
+            let facts: Vec<Fact> = facts.iter().skip(part * FACTS_MAX).take(FACTS_MAX).cloned().collect();
+            self.outputs.submit(&self.context, Message::Report { is_last: part + 1 == parts, facts });
+        }
     }
 
     fn set_quorum(&mut self, quorate: bool) {

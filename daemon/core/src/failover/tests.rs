@@ -7,6 +7,7 @@ mod builds;
 mod deaths;
 mod grace;
 mod left;
+mod loss_plans;
 mod memory;
 mod migrations;
 mod notices;
@@ -17,6 +18,8 @@ mod recovery;
 mod repairs;
 mod requests;
 mod restarts;
+mod scale;
+mod short_reports;
 mod single;
 mod unique;
 mod witness;
@@ -633,27 +636,6 @@ fn a_demotion_that_fails_ends_with_a_stop() {
     assert_eq!(tasks[..2], [(0, Task::Demote), (0, Task::Stop)]);
     assert_eq!(tasks.iter().filter(|(_, task)| *task == Task::Demote).count(), 1, "{tasks:?}");
     assert!(tasks.contains(&(1, Task::Promote)), "{tasks:?}");
-}
-
-#[test]
-fn a_node_that_its_watchdog_has_ended_needs_no_fencing() {
-    let text = format!("[cluster]\nstonith_watchdog_timeout_ms = 4000\n{DUMMY}");
-    for is_armed in [true, false] {
-        let mut cluster = Cluster::new(3, &text);
-        cluster.run();
-        cluster.feed(0, Input::Watchdog { is_armed });
-        cluster.turn();
-        cluster.view(0b110);
-        let due_ns = cluster.coordinator().next_timeout().expect("there is one");
-        if is_armed {
-            // 1.25 times 4 s, 1.25 times a lease of 5 ms, and the margin.
-            assert_eq!(due_ns, cluster.now_ns + 5_506_250_000);
-        }
-        cluster.now_ns += 5_506_250_000;
-        cluster.feed(1, Input::Timeout);
-        cluster.turn();
-        assert_eq!(cluster.tasks().contains(&(1, Task::Start)), is_armed);
-    }
 }
 
 #[test]

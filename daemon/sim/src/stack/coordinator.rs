@@ -158,7 +158,41 @@ fn odd_agents_and_builds_keep_their_promises() {
     }
 }
 
+/// A node is lost during the graceful restart of another, whose new daemon has none of the pages behind the short reports.
+fn lost_in_restart(number: u64) -> Seed {
+    let resources = format!("{LEASED}{}", FENCED.replace("r0", "r1"));
+    let mut seed = Seed::quiet(number, 5, &resources);
+    let (restarted, lost) = (seed.dice.index(4) as u8, 4);
+    let lost_ns = 1500 * MS + seed.dice.within(0, 60 * MS) - 20 * MS;
+    seed.plan.faults.push((1500 * MS, 20 * MS, Fault::Replace(restarted)));
+    seed.plan.faults.push((lost_ns, 500 * MS, Fault::Crash(lost)));
+    seed
+}
+
+/// The resource fails on nodes 1 and 2, and moves on. Node 1 is lost before the plan for its loss is made again.
+fn moved_before_loss(number: u64) -> Seed {
+    let mut resources = format!("{LEASED}meta = {{ migration_threshold = 1 }}\n");
+    for (node, score) in [(1, 300), (2, 200)] {
+        resources +=
+            &format!("[[location]]\nname = 'on{node}'\nresource = 'r0'\nnode = 'n{node}'\nscore = {score}\n");
+    }
+    let mut seed = Seed::quiet(number, 5, &resources);
+    (seed.story.crashing, seed.story.agents_ms) = (0b100, 4);
+    seed.story.deeds.push((1500 * MS, Deed::Die(1, 0)));
+    seed.plan.faults.push((1500 * MS + seed.dice.within(0, 100 * MS), 500 * MS, Fault::Kill(1)));
+    seed
+}
+
+#[test]
+fn short_reports_and_loss_plans_keep_their_promises() {
+    for seed in [lost_in_restart, moved_before_loss] {
+        holds(100, seed);
+    }
+}
+
 caught! {
+    pages_assumed: same_status by PagesAssumed in lost_in_restart;
+    forecast_trusted: single_active by ForecastTrusted in moved_before_loss;
     old_orders_obeyed: nothing_old by OldOrdersObeyed in cut_off;
     former_obeyed: single_active by FormerObeyed in |number| mixed_builds(number + 550);
     orders_overtaken: single_active by OrdersOvertaken in noisy;

@@ -6,6 +6,7 @@ use ringbeat_policy::desired::Desired;
 use ringbeat_policy::{self as policy, Failback, Plan, Status};
 
 use crate::mutation::Mutation;
+use crate::work::Work;
 
 /// When each failback of the last plan is due, in ns.
 #[derive(Clone, Debug, Default)]
@@ -13,6 +14,7 @@ pub(super) struct FailbackTimers(BTreeMap<Failback, u64>);
 
 impl FailbackTimers {
     pub(super) fn plan(&self, desired: &Desired, status: &Status, mutation: Mutation, now_ns: u64) -> Plan {
+        Work::Plan.count();
         policy::plan_with(
             desired,
             status,

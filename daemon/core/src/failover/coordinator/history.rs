@@ -40,14 +40,15 @@ impl HistoryWriter {
         {
             return;
         }
+        // The comparison reads all records, so it waits too.
+        if !self.is_urgent && !is_due {
+            let due_ns = self.not_before_ns.max(now_ns + GATHER_NS);
+            return outbox.timers.set(Timer::Remember, due_ns);
+        }
         let memory = source.memory(catalogue, source.context.moment(now_ns));
         if memory == catalogue.desired.notes.memory {
             (self.is_new, self.is_urgent) = (false, false);
             return;
-        }
-        if !self.is_urgent && !is_due {
-            let due_ns = self.not_before_ns.max(now_ns + GATHER_NS);
-            return outbox.timers.set(Timer::Remember, due_ns);
         }
         self.is_urgent = false;
         // After a pause in which nothing came it is the first again.

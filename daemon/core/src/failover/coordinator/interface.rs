@@ -65,6 +65,10 @@ pub(super) enum Timer {
     Remember,
     /// The next step of the standby plan is due.
     Standby,
+    /// The next plan for the loss of a member is due.
+    LossPlan,
+    /// Those plans are too old to be adopted.
+    LossPlansExpire,
 }
 
 /// The outputs and timers of all parts of the coordinator.

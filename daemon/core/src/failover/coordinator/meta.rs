@@ -21,7 +21,7 @@ use crate::mutation::Mutation;
 pub(super) type Meta = BTreeMap<String, String>;
 
 /// What the steps of a plan have in common.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PlanMeta {
     /// By the resource's name.
     common: BTreeMap<String, Meta>,

@@ -27,7 +27,7 @@ pub(super) fn possible_arrivals(
             continue;
         }
         let started = order.key.as_ref().and_then(|key| node.records.get_key_value(key));
-        let released = (order.task == Task::Release && order.slot == *slot).then_some(&node.records);
+        let released = (order.task == Task::Release && order.slot == *slot).then(|| node.records.unusual());
         let records = started.into_iter().chain(released.into_iter().flatten());
         let open = records.filter(|(key, it)| it.may_arrive && !it.is_active() && catalogue.is_probed(key));
         // If that source cannot be fenced, the node leaves with the mark, and is fenced before the resource starts elsewhere.
@@ -42,7 +42,7 @@ pub(super) fn settled_arrivals(source: StatusSource<'_>, catalogue: &Catalogue) 
     let mut found: Vec<(u8, Key)> = Vec::new();
     for (slot, node) in &source.book.nodes {
         let takes_orders: bool = source.context.view.has(*slot) && !node.standing.traits.is_released;
-        for (key, record) in node.records.iter().filter(|(_, record)| takes_orders && record.may_arrive) {
+        for (key, record) in node.records.unusual().filter(|(_, record)| takes_orders && record.may_arrive) {
             if source.context.quorate
                 && !record.is_active()
                 && catalogue.is_probed(key)
@@ -57,7 +57,7 @@ pub(super) fn settled_arrivals(source: StatusSource<'_>, catalogue: &Catalogue) 
 
 /// Whether a migration from a lost node may yet end on this member.
 pub(super) fn awaits_lost_source(source: StatusSource<'_>, slot: u8) -> bool {
-    let mut records = source.book.nodes.get(&slot).into_iter().flat_map(|node| &node.records);
+    let mut records = source.book.nodes.get(&slot).into_iter().flat_map(|node| node.records.unusual());
     records.any(|(key, record)| record.may_arrive && has_lost_source(source, key))
 }
 
@@ -74,7 +74,7 @@ pub(super) fn is_target(source: StatusSource<'_>, slot: u8) -> bool {
     // A lost source may go on sending until it is fenced.
     let awaits = |key: &Key| source.book.runners(key).any(|(runner, _)| runner == slot);
     source.book.nodes.iter().any(|(sender, node)| {
-        let mut records = node.records.iter().filter(|(_, it)| {
+        let mut records = node.records.unusual().filter(|(_, it)| {
             it.in_flight == Some(Action::MigrateTo) && it.migration.is_some() && it.target == slot
         });
         records.any(|(key, _)| source.context.view.has(*sender) || awaits(key))

@@ -2,7 +2,7 @@
 //! the scheduler.
 //!
 //! It owns the plan and the progress of each step, the timers of grace periods, the choice of the node that fences, and the next
-//! standby plan. Every member has one, and only that of the elected member acts.
+//! standby plan. Every member has one, and only that of the elected member acts. Its successor plans for its loss.
 //!
 //! It reads the cluster status and sends messages. It does not know the executor, so it treats its own node like any other.
 //!
@@ -10,6 +10,8 @@
 //! |---|---|
 //! | `interface` | inputs, outputs and timers |
 //! | `transition`, `recheck` | when to plan, and which steps to dispatch |
+//! | `planned`, `tracker` | a plan in progress, and which of its steps are ready |
+//! | `loss_plan`, `loss_plans` | the plan for the loss of a member, made ahead; when it is made |
 //! | `limits`, `load` | what a partition may plan; how many actions may run at once |
 //! | `backoff` | the pauses of an action that is repeated |
 //! | `fencing` | which member fences, and when it retries |
@@ -25,10 +27,14 @@ mod history;
 mod interface;
 mod limits;
 mod load;
+mod loss_plan;
+mod loss_plans;
 mod meta;
 mod migration;
+mod planned;
 mod prepared;
 mod recheck;
+mod tracker;
 mod transition;
 
 use std::collections::BTreeSet;
@@ -66,12 +72,18 @@ impl Coordinator {
     /// Notes what has changed. [`Self::advance`] acts on it.
     pub(super) fn handle(&mut self, input: CoordinatorInput<'_>, source: StatusSource<'_>, now_ns: u64) {
         let context: &NodeContext = source.context;
+        if !matches!(
+            input,
+            CoordinatorInput::Status(_) | CoordinatorInput::Delivered(_) | CoordinatorInput::Timeout
+        ) {
+            self.takeovers.loss_plans.outdate();
+        }
         match input {
             CoordinatorInput::Status(event) => self.follow_status(event, source, now_ns),
             CoordinatorInput::ViewBegan { has_coordinated } => {
                 self.is_quorum_undecided = false;
                 self.desk.begin(has_coordinated);
-                self.takeovers = Takeovers::default();
+                self.takeovers.begin_view();
                 self.history.is_new = true;
                 self.declared_reset.clear();
                 self.outbox.timers = Timers::new();
@@ -113,6 +125,12 @@ impl Coordinator {
     pub(super) fn advance(&mut self, source: StatusSource<'_>, now_ns: u64) {
         let Some(catalogue) = source.context.catalogue.as_deref() else { return };
         if !self.may_plan(source, catalogue) {
+            // A member that does not coordinate has no plan that would show whether the cluster is idle.
+            let mut members = source.book.nodes.iter().filter(|(slot, _)| source.context.view.has(**slot));
+            if !source.is_coordinator() && members.all(|(_, node)| node.records.in_flight().next().is_none())
+            {
+                self.takeovers.plan_losses(source, &mut self.outbox, catalogue, now_ns);
+            }
             return;
         }
         if catalogue.version != Version::UNCONFIRMED {
@@ -185,6 +203,7 @@ impl Coordinator {
             StatusEvent::Notified { resource, action } => self.desk.heard(resource, *action),
             StatusEvent::StandbyEnded => self.takeovers.end_standby_plan(&mut self.outbox),
             StatusEvent::FencedFromStorage
+            | StatusEvent::PagesOwed(_)
             | StatusEvent::CleanupNeeded(_)
             | StatusEvent::Refreshed(_)
             | StatusEvent::Probed(_)
@@ -214,7 +233,7 @@ impl Coordinator {
         // The plan knew it by another key, and knew of no second one.
         let is_stray: bool = context.catalogue.as_ref().is_some_and(|known| known.is_stray(&change.key));
         self.desk.is_stale |= is_stray && !change.is_active;
-        self.history.is_new = true;
+        self.history.is_new |= change.is_memorable;
     }
 
     fn expire_timers(&mut self, source: StatusSource<'_>, now_ns: u64) {
@@ -222,6 +241,8 @@ impl Coordinator {
             match timer {
                 Timer::Remember => self.history.is_due = true,
                 Timer::Standby => self.takeovers.set_due(),
+                Timer::LossPlan => self.takeovers.loss_plans.set_due(),
+                Timer::LossPlansExpire => self.takeovers.loss_plans.outdate(),
                 Timer::Grace => self.desk.end_wait(),
                 Timer::Recheck | Timer::FenceRetry => {
                     self.desk.is_stale = true;

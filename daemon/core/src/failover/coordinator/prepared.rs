@@ -7,23 +7,18 @@
 //! * Any later message ends it. Each successor then takes its starts back from its supervisor, and confirms that over the ring.
 //! * Until all have confirmed, the coordinator dispatches no action on those addresses, and sends no other plan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use ringbeat_policy::desired::Role;
-use ringbeat_policy::plan::{Step, Task};
-use ringbeat_policy::status::{NodeState, Status};
+use ringbeat_cluster::slots::bits;
 
 use super::interface::{Outbox, Timer};
+use super::loss_plans::{LossPlans, QUIET_NS, pause_ns};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Message, Order, StandbyPlan, Successor};
 use crate::failover::status::{PlanState, StatusSource};
 
 /// Addresses in one standby plan. Further ones fail over by an ordinary plan.
 const SUCCESSORS_MAX: usize = 1024;
-/// Planning begins when the cluster has been idle for so long, in ns.
-const QUIET_NS: u64 = 50_000_000;
-/// The pause before each run of the policy, in ns for each resource. It is about ten times what a run takes, which bounds the load.
-const PAUSE_NS: u64 = 100_000;
 
 /// The coordinator's work on the next plan.
 #[derive(Clone, Debug, Default)]
@@ -43,9 +38,16 @@ pub(super) struct Takeovers {
     sent: Option<BTreeSet<String>>,
     /// This node has sent the message that ends the current plan.
     is_ending: bool,
+    /// The whole plans behind the standby plan, and those for the loss of members without addresses.
+    pub(super) loss_plans: LossPlans,
 }
 
 impl Takeovers {
+    /// One of the loss plans may be for this view.
+    pub(super) fn begin_view(&mut self) {
+        *self = Self { loss_plans: std::mem::take(&mut self.loss_plans), ..Self::default() };
+    }
+
     /// Whether a successor may still act on the resource or the address of this order.
     pub(super) fn blocks(&self, plan: &PlanState, order: &Order) -> bool {
         let name = order.key.as_ref().map(|key| &key.resource);
@@ -59,6 +61,7 @@ impl Takeovers {
     /// The coordinator has made an ordinary plan, so the standby plan has to be made anew.
     pub(super) fn outdate(&mut self) {
         self.draft = PlanDraft { is_wanted: true, ..PlanDraft::default() };
+        self.loss_plans.outdate();
     }
 
     /// [`Timer::Standby`] has expired.
@@ -71,6 +74,7 @@ impl Takeovers {
         self.is_ending = false;
         self.outdate();
         outbox.timers.cancel(Timer::Standby);
+        outbox.timers.cancel(Timer::LossPlan);
     }
 
     /// The plan that this node has sent was delivered.
@@ -87,7 +91,7 @@ impl Takeovers {
         catalogue: &Catalogue,
         now_ns: u64,
     ) {
-        let Self { draft, sent, is_ending } = &mut *self;
+        let Self { draft, sent, is_ending, .. } = &mut *self;
         let plan: &PlanState = source.standby();
         if !draft.is_wanted || sent.is_some() {
             return;
@@ -98,21 +102,28 @@ impl Takeovers {
             }
             return;
         }
-        let is_read = !source
-            .context
-            .config
-            .peers
-            .keys()
-            .any(|slot| source.context.view.has(*slot) && source.cannot_read(*slot));
-        if !source.context.quorate || !is_read || !is_idle {
+        if !is_idle || !may_prepare(source) {
             return;
         }
-        if !catalogue.has_leased_address() {
+        if !catalogue.has_leased_address {
             self.draft.is_wanted = false;
         } else if std::mem::take(&mut self.draft.is_due) {
             self.extend_draft(source, outbox, catalogue, now_ns);
         } else if !outbox.timers.is_set(Timer::Standby) {
             outbox.timers.set(Timer::Standby, now_ns + QUIET_NS + pause_ns(catalogue));
+        }
+    }
+
+    /// Plans for the losses that no standby plan is waiting for. The cluster must be idle.
+    pub(super) fn plan_losses(
+        &mut self,
+        source: StatusSource<'_>,
+        outbox: &mut Outbox,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) {
+        if !(self.draft.is_wanted && source.is_coordinator()) && may_prepare(source) {
+            self.loss_plans.advance(source, outbox, catalogue, now_ns);
         }
     }
 
@@ -124,21 +135,12 @@ impl Takeovers {
         catalogue: &Catalogue,
         now_ns: u64,
     ) {
-        let Some(status) = source.status(catalogue, now_ns) else { return };
-        let holds = |node: &str| {
-            let mut instances = status.instances.iter();
-            instances
-                .any(|it| it.node == node && it.role.is_active() && catalogue.is_leased_address(&it.resource))
+        let holds = |slot: &u8| {
+            let mut records = source.book.nodes.get(slot).into_iter().flat_map(|node| &node.records);
+            records.any(|(key, record)| record.role.is_active() && catalogue.is_leased_address(&key.resource))
         };
-        let open = source.context.view.members & !self.draft.planned;
-        let next = source
-            .context
-            .config
-            .peers
-            .iter()
-            .find(|(slot, peer)| open >> **slot & 1 != 0 && holds(&peer.name));
-        if let Some((holder, _)) = next {
-            let found = successors_of(source, *holder, status, catalogue);
+        if let Some(holder) = bits(source.context.view.members & !self.draft.planned).find(holds) {
+            let found: Vec<Successor> = self.loss_plans.prepare(source, outbox, holder, catalogue, now_ns);
             let draft = &mut self.draft;
             draft.planned |= 1 << holder;
             draft.successors.extend(found);
@@ -152,47 +154,11 @@ impl Takeovers {
     }
 }
 
-/// The addresses that the policy starts at once if `holder` is lost.
-fn successors_of(
-    source: StatusSource<'_>,
-    holder: u8,
-    mut status: Status,
-    catalogue: &Catalogue,
-) -> Vec<Successor> {
-    let peers = &source.context.config.peers;
-    let votes = |slots: u64| -> u64 {
-        peers.iter().filter(|(slot, _)| slots >> **slot & 1 != 0).map(|(_, peer)| u64::from(peer.votes)).sum()
-    };
-    let has_majority = 2 * votes(source.context.view.members & !(1 << holder)) > votes(u64::MAX);
-    let Some(name) = peers.get(&holder).map(|peer| &peer.name).filter(|_| has_majority) else {
-        return Vec::new();
-    };
-    for node in status.nodes.iter_mut().filter(|node| node.name == *name) {
-        (node.state, node.silent) = (NodeState::Unclean, false);
-        node.unreachable_ms = (catalogue.desired.longest_delay_ms() != 0).then_some(0);
-    }
-    let is_only_there = |resource: &str| {
-        let mut active =
-            status.instances.iter().filter(|it| it.resource == resource && it.role != Role::Stopped);
-        active.next().is_some_and(|it| it.node == *name && !it.unleased) && active.next().is_none()
-    };
-    let plan = ringbeat_policy::plan(&catalogue.desired, &status);
-    let mut found: BTreeMap<u32, Successor> = BTreeMap::new();
-    for (number, Step { task, resource, node, after, .. }) in (0..).zip(&plan.steps) {
-        let slot = peers.iter().find(|(_, peer)| peer.name == *node).map(|(slot, _)| *slot);
-        // The addresses of a group follow one another on one node.
-        let is_next = |slot: u8| after.iter().all(|first| found.get(first).is_some_and(|it| it.slot == slot));
-        if let (Task::Start, Some(resource), Some(slot)) = (task, resource, slot)
-            && catalogue.is_leased_address(resource)
-            && is_next(slot)
-            && is_only_there(resource)
-        {
-            found.insert(number, Successor { resource: resource.clone(), holder, slot });
-        }
-    }
-    found.into_values().collect()
-}
-
-fn pause_ns(catalogue: &Catalogue) -> u64 {
-    PAUSE_NS * catalogue.desired.resources.len() as u64
+/// Whether the view has quorum, and all members have reported and can read the configuration.
+fn may_prepare(source: StatusSource<'_>) -> bool {
+    let is_settled: bool = source.book.is_whole() && !source.context.is_over && !source.context.is_frozen();
+    is_settled
+        && source.context.quorate
+        && !source.context.config.is_witness()
+        && !bits(source.context.view.members).any(|slot| source.cannot_read(slot))
 }

@@ -12,10 +12,10 @@
 //! pre-notification is out, only a change of the placement discards the plan: agents set attributes in every such notification.
 //! Deliberately not here: what to do, and why.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringbeat_policy::desired::{Action, Fence, NoQuorumPolicy};
-use ringbeat_policy::plan::{Placement, Plan, Step, Task};
+use ringbeat_policy::plan::{Plan, Step, Task};
 use ringbeat_policy::status::{NodeState, Status};
 
 use super::backoff::{ActionBackoff, AttemptCount};
@@ -24,12 +24,13 @@ use super::fencing::fence_order;
 use super::interface::{CoordinatorOutput, Outbox, Timer};
 use super::limits::limit_plan;
 use super::load::Load;
-use super::meta::{PlanMeta, meta_of_plan, meta_of_step};
+use super::meta::meta_of_step;
 use super::migration::{awaits_lost_source, is_source, is_target, possible_arrivals};
+use super::planned::Transition;
 use super::prepared::Takeovers;
-use super::recheck::next_change_s;
+use super::tracker::{Item, Progress};
 use crate::failover::catalogue::Catalogue;
-use crate::failover::message::{Key, Message, Order, action_of};
+use crate::failover::message::{Key, Message, Order};
 use crate::failover::news::News;
 use crate::failover::status::{ResourceChange, StatusSource};
 use crate::failover::told::Told;
@@ -41,35 +42,8 @@ mod preferences;
 /// Orders in one message.
 const ORDERS_MAX: usize = 256;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
-    Waits,
-    Ordered,
-    Done,
-}
-
-/// A step, and how far it has come.
-#[derive(Clone, Debug)]
-struct Item {
-    slot: Option<u8>,
-    key: Option<Key>,
-    is_address: bool,
-    progress: Progress,
-}
-
-/// A plan that is carried out.
-#[derive(Clone, Debug)]
-struct Transition {
-    plan: Plan,
-    /// By the numbers of the plan's steps.
-    items: Vec<Item>,
-    /// What all steps of a clone's resource tell their agents.
-    metas: PlanMeta,
-    /// Some node had copies of another shape when it was planned. Else no step has to ask all nodes for them, with each input.
-    has_strays: bool,
-    /// Resources that it takes for running, and that have yet to be probed.
-    unverified: BTreeSet<String>,
-}
+/// Debug builds check the indexes of a plan after each input, up to so many steps.
+const CHECKED_STEPS_MAX: usize = 256;
 
 impl Transition {
     /// The steps that this one waits for and that leave for the same node just now; none: it has to wait here.
@@ -82,7 +56,7 @@ impl Transition {
         let steps = &self.plan.steps;
         let mut open = Vec::new();
         for first in steps[number].after.iter().map(|first| *first as usize) {
-            let item = self.items.get(first)?;
+            let item = self.tracker.items().get(first)?;
             if item.progress == Progress::Done {
                 continue;
             }
@@ -97,19 +71,24 @@ impl Transition {
 
     /// What the last of those who have to hear of it is told by one of these steps.
     fn heard(&self, leaving: impl Iterator<Item = usize>) -> BTreeSet<(String, Action)> {
-        let round = |number: usize| match &self.plan.steps[number] {
+        let round = |step: &Step| match step {
             Step { task: Task::NotifyAfter(action), resource: Some(resource), .. } => {
                 Some((resource.clone(), *action))
             }
             _ => None,
         };
-        let waits = (0..self.items.len()).filter(|number| self.items[*number].progress == Progress::Waits);
-        let open: BTreeSet<_> = waits.filter_map(round).collect();
-        leaving.filter_map(round).filter(|round| !open.contains(round)).collect()
+        let mut rounds: BTreeSet<_> = leaving.filter_map(|number| round(&self.plan.steps[number])).collect();
+        rounds.retain(|(resource, action)| {
+            let mut steps = self.steps_of(Some(resource));
+            !steps.any(|(item, step)| {
+                step.task == Task::NotifyAfter(*action) && item.progress == Progress::Waits
+            })
+        });
+        rounds
     }
 
     fn name(&self, number: usize) -> Option<(Key, Task)> {
-        Some((self.items.get(number)?.key.clone()?, self.plan.steps[number].task))
+        Some((self.tracker.items().get(number)?.key.clone()?, self.plan.steps[number].task))
     }
 }
 
@@ -138,7 +117,7 @@ pub(super) struct Desk {
     /// Something else may be better by now.
     is_outdated: bool,
     /// Orders that have left and have not come back yet.
-    pub(super) sent: Vec<Order>,
+    pub(super) sent: VecDeque<Order>,
     /// What was said to have been told to all, and has not come back yet.
     hearing: Vec<(String, Action)>,
     /// The same, and it is not yet known whether that concerns a resource outside the plan.
@@ -169,17 +148,21 @@ impl Desk {
     /// Marks a step as done; false: there is none such under way.
     pub(super) fn finish(&mut self, slot: u8, key: Option<&Key>, task: Task) -> bool {
         let Some(transition) = &mut self.transition else { return false };
-        let mut steps = transition.items.iter_mut().zip(&transition.plan.steps);
-        let found = steps.find(|(item, step)| {
+        let numbers: &[usize] = transition.tracker.steps_of(key.map(|key| key.resource.as_str()));
+        let found = numbers.iter().copied().find(|number| {
+            let (item, step) = transition.step(*number);
             let is_open = item.progress == Progress::Ordered && item.slot == Some(slot);
             is_open && step.task == task && item.key.as_ref() == key
         });
-        found.map(|(item, _)| item.progress = Progress::Done).is_some()
+        found.map(|number| transition.tracker.advance(number, Progress::Done)).is_some()
     }
 
     /// An order has come back over the ring. What needs no answer is done with it.
     pub(super) fn ordered(&mut self, order: &Order) {
-        self.sent.retain(|sent| !order.is_delivery_of(sent));
+        // They come back in the order in which they left.
+        if let Some(place) = self.sent.iter().position(|sent| order.is_delivery_of(sent)) {
+            self.sent.remove(place);
+        }
         if matches!(order.task, Task::Monitor(_) | Task::EndMonitor(_) | Task::Release) {
             self.finish(order.slot, order.key.as_ref(), order.task);
         }
@@ -220,11 +203,8 @@ impl Desk {
     }
 
     fn starts_on(&self, slot: u8, key: &Key) -> bool {
-        let mut steps =
-            self.transition.iter().flat_map(|transition| transition.items.iter().zip(&transition.plan.steps));
-        steps.any(|(item, step)| {
-            step.task == Task::Start && item.slot == Some(slot) && item.key.as_ref() == Some(key)
-        })
+        let mut steps = self.transition.iter().flat_map(|transition| transition.steps_on(key));
+        steps.any(|(item, step)| step.task == Task::Start && item.slot == Some(slot))
     }
 
     /// Something has happened that happens once to a resource on a node: however many plans that takes, they go in no circle.
@@ -237,14 +217,14 @@ impl Desk {
         // A fenced node is not waited for.
         self.is_stale |= self.plan().is_some_and(|plan| !plan.waits.is_empty());
         // What it was migrating to a node that shuts down can be stopped there only now.
-        self.is_stale |= self.plan().is_some_and(|plan| plan.steps.iter().any(|it| it.task == Task::Release));
+        self.is_stale |= self.transition.as_ref().is_some_and(|it| it.has_node_step(Task::Release));
     }
 
     /// Copies that are to hear of something that was begun; if `is_done`, those that can be told all of it and have not been.
     fn is_to_tell(&self, is_done: bool) -> bool {
-        let Some(Transition { plan, items, .. }) = &self.transition else { return false };
-        let begun = |first: &u32| items.get(*first as usize).map_or(Progress::Done, |item| item.progress);
-        plan.steps.iter().zip(items).any(|(step, item)| {
+        let Some(transition) = &self.transition else { return false };
+        let begun = |first: &u32| transition.step(*first as usize).0.progress;
+        transition.notices().any(|(item, step)| {
             let mut firsts = step.after.iter().map(begun);
             matches!(step.task, Task::NotifyAfter(_))
                 && if is_done {
@@ -257,9 +237,8 @@ impl Desk {
 
     /// A pre-notification has been dispatched, or that of a demotion, which a new plan would repeat for a lost primary.
     fn has_announced(&self) -> bool {
-        let Some(Transition { plan, items, .. }) = &self.transition else { return false };
-        let mut steps = plan.steps.iter().zip(items);
-        steps.any(|(step, item)| {
+        let Some(transition) = &self.transition else { return false };
+        transition.notices().any(|(item, step)| {
             let precedes_action: bool =
                 matches!(step.task, Task::NotifyBefore(_) | Task::NotifyAfter(Action::Demote));
             precedes_action && item.progress != Progress::Waits
@@ -273,8 +252,11 @@ impl Desk {
 
     pub(super) fn check_invariants(&self) {
         match &self.transition {
-            Some(transition) => {
-                assert_eq!(transition.items.len(), transition.plan.steps.len(), "every step is tracked")
+            Some(Transition { plan, tracker, .. }) => {
+                assert_eq!(tracker.items().len(), plan.steps.len(), "every step is tracked");
+                if plan.steps.len() <= CHECKED_STEPS_MAX {
+                    tracker.check_invariants(&plan.steps);
+                }
             }
             None => assert!(
                 self.sent.is_empty() && self.hearing.is_empty(),
@@ -285,9 +267,7 @@ impl Desk {
 
     /// All steps are done.
     fn is_finished(&self) -> bool {
-        let done = |item: &Item| item.progress == Progress::Done;
-        let transition = self.transition.as_ref();
-        transition.is_some_and(|transition| !transition.items.is_empty() && transition.items.iter().all(done))
+        self.transition.as_ref().is_some_and(|transition| transition.tracker.is_finished())
     }
 
     /// Makes a new plan if the last one is out of date, and orders what can be done.
@@ -329,6 +309,22 @@ impl Desk {
             catalogue,
             now_ns,
         );
+        if self.is_idle() {
+            takeovers.plan_losses(source, outbox, catalogue, now_ns);
+        }
+    }
+
+    /// A new plan, and the status that it is for.
+    fn make_plan(
+        &self,
+        source: StatusSource<'_>,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) -> Option<(Transition, Status)> {
+        let mut status = source.status(catalogue, now_ns)?;
+        let desired = limit_plan(source, &catalogue.desired, &mut status);
+        let plan = self.failbacks.plan(&desired, &status, source.context.mutation, now_ns);
+        Some((Transition::new(source, catalogue, plan, &status), status))
     }
 
     fn plan_anew(
@@ -339,48 +335,33 @@ impl Desk {
         catalogue: &Catalogue,
         now_ns: u64,
     ) {
-        let Some(mut status) = source.status(catalogue, now_ns) else { return };
-        let desired = limit_plan(source, &catalogue.desired, &mut status);
-        let plan = self.failbacks.plan(&desired, &status, source.context.mutation, now_ns);
+        let adopted: Option<(Transition, Status)> = takeovers.loss_plans.adopt(source, catalogue, now_ns);
+        let Some((transition, status)) = adopted.or_else(|| self.make_plan(source, catalogue, now_ns)) else {
+            return;
+        };
+        let plan: &Plan = &transition.plan;
         (self.is_stale, self.is_outdated) = (false, false);
         takeovers.outdate();
-        self.backoff.follow(&plan);
+        self.backoff.follow(plan);
         if plan.is_idle() {
             self.plans = AttemptCount::default();
         } else if source.context.mutation == Mutation::CoordinatorPaused {
             self.plans.add(now_ns);
         }
-        outbox.timers.set(
-            Timer::Recheck,
-            now_ns + 1_000_000_000 * next_change_s(&catalogue.desired, &status, &source.book.losses),
-        );
+        outbox.timers.set(Timer::Recheck, now_ns + 1_000_000_000 * (transition.recheck_at.0 - status.now.0));
         let waits =
             plan.waits.iter().map(|wait| now_ns.saturating_add(wait.remaining_ms.saturating_mul(1_000_000)));
-        match waits.chain(self.failbacks.follow(&plan, now_ns)).min() {
+        match waits.chain(self.failbacks.follow(plan, now_ns)).min() {
             Some(at_ns) => outbox.timers.set(Timer::Grace, at_ns),
             None => outbox.timers.cancel(Timer::Grace),
         }
-        self.tell_plan(outbox, &plan);
-        note_searched(source, outbox, catalogue, &plan, &status);
+        self.tell_plan(outbox, plan);
+        note_searched(source, outbox, catalogue, plan, &status);
         if status.quorate && plan.locks != source.book.locks.1 {
             outbox.submit(Message::Locks(plan.locks.clone()));
         }
         // Where nobody is left to tell, all have heard.
-        let untold = status.instances.iter().filter_map(|it| Some((it.resource.clone(), it.untold?)));
-        let is_said = |(resource, action): &(String, Action)| {
-            let mut steps = plan.steps.iter();
-            steps.any(|step| {
-                step.task == Task::NotifyAfter(*action) && step.resource.as_ref() == Some(resource)
-            })
-        };
-        self.all_heard(outbox, untold.filter(|round| !is_said(round)).collect());
-        let mut items: Vec<Item> = plan.steps.iter().map(|step| item(source, step, catalogue)).collect();
-        skip_late_notices(&plan, &mut items);
-        let metas = meta_of_plan(source, catalogue, &plan, &status);
-        let unverified =
-            status.instances.iter().filter(|it| it.unverified).map(|it| it.resource.clone()).collect();
-        let has_strays = source.book.nodes.values().any(|node| node.has_strays(catalogue));
-        let transition = Transition { plan, items, metas, has_strays, unverified };
+        self.all_heard(outbox, transition.needless_notices.clone());
         let probes: Vec<Order> = orders::arrival_probes(&transition, source, catalogue);
         if !probes.is_empty() {
             self.sent.extend(probes.clone());
@@ -403,9 +384,10 @@ impl Desk {
             let told = Told::Planned { steps: plan.steps.len(), remarks: plan.remarks.clone() };
             outbox.outputs.push_back(CoordinatorOutput::Told(told));
         }
-        let placed = |name: &str| plan.of(name).any(|placement| placement.node.is_some());
-        let is_fault = |placement: &&Placement| !placed(&placement.resource) && !placement.is_wish;
-        let nowhere = plan.placements.iter().filter(is_fault);
+        // The placements of a resource follow one another.
+        let resources = plan.placements.chunk_by(|one, next| one.resource == next.resource);
+        let unplaced = resources.filter(|placements| placements.iter().all(|it| it.node.is_none()));
+        let nowhere = unplaced.flatten().filter(|placement| !placement.is_wish);
         let nowhere: BTreeMap<String, String> =
             nowhere.map(|placement| (placement.resource.clone(), placement.reason.clone())).collect();
         for (resource, reason) in &nowhere {
@@ -432,15 +414,21 @@ impl Desk {
         // What leaves at once, and what nobody may begin before all have it.
         let (mut orders, mut safe_orders) = (Vec::new(), Vec::new());
         let mut leaving: BTreeMap<usize, (bool, usize)> = BTreeMap::new();
-        for number in 0..transition.items.len() {
-            let step = &transition.plan.steps[number];
-            let item = &transition.items[number];
+        // Beside the ready steps, only those can leave that follow one which leaves now.
+        let mut followers: BTreeSet<usize> = BTreeSet::new();
+        let mut from: usize = 0;
+        loop {
+            let ready = transition.tracker.next_ready(from, |slot, class| load.has_room(slot, class));
+            let Some(number) = ready.into_iter().chain(followers.range(from..).next().copied()).min() else {
+                break;
+            };
+            from = number + 1;
+            let (item, step) = transition.step(number);
             let is_wanted = !only_tells || matches!(step.task, Task::NotifyAfter(_));
             let Some(slot) = item.slot.filter(|_| item.progress == Progress::Waits && is_wanted) else {
                 continue;
             };
-            // Most steps of a long plan wait for no other reason, and this is asked with each input.
-            if action_of(step.task).is_some() && load.is_full(slot, item.is_address) {
+            if !load.has_room(slot, item.class) {
                 continue;
             }
             if transition.plan.is_deferred(step) && source.context.mutation != Mutation::FencedAtOnce {
@@ -448,7 +436,7 @@ impl Desk {
             }
             let Some(firsts) = transition.before(number, slot, &leaving) else { continue };
             if step.task == Task::Fence && source.book.fencing.contains_key(&slot) {
-                transition.items[number].progress = Progress::Ordered;
+                transition.tracker.advance(number, Progress::Ordered);
                 continue;
             }
             let Some(mut order) = self.order_for(source, takeovers, &transition, number, slot, catalogue)
@@ -492,7 +480,8 @@ impl Desk {
                 order.meta = meta_of_step(catalogue, &transition.plan, &transition.metas, step);
                 leaving.insert(number, (is_safe, part));
                 if is_safe { &mut safe_orders } else { &mut orders }.push(order);
-                transition.items[number].progress = Progress::Ordered;
+                transition.tracker.advance(number, Progress::Ordered);
+                followers.extend(transition.tracker.followers(number));
             }
         }
         let heard = transition.heard(leaving.keys().copied());
@@ -525,7 +514,7 @@ impl Desk {
         slot: u8,
         catalogue: &Catalogue,
     ) -> Option<Order> {
-        let (step, key) = (&transition.plan.steps[number], transition.items[number].key.clone());
+        let (step, key) = (&transition.plan.steps[number], transition.tracker.items()[number].key.clone());
         let mut order = orders::plain_order(step, slot, key, catalogue);
         if let (Task::Start | Task::MigrateFrom, Some(resource)) = (step.task, &step.resource) {
             order.is_unleased = catalogue.fence(resource) == Some(Fence::Required);
@@ -560,26 +549,11 @@ impl Desk {
             let takes = |(item, other): &(&Item, &Step)| {
                 other.task == Task::MigrateFrom && item.key == order.key && other.copy == step.copy
             };
-            let mut steps = transition.items.iter().zip(&transition.plan.steps);
+            let mut steps = transition.steps_of(step.resource.as_deref());
             order.target = steps.find(takes).and_then(|(item, _)| item.slot)?;
         }
         source.context.view.has(slot).then_some(order)
     }
-}
-
-/// A step as it is to begin with: what is under way already is waited for.
-fn item(source: StatusSource<'_>, step: &Step, catalogue: &Catalogue) -> Item {
-    let mut peers = source.context.config.peers.iter();
-    let slot = peers.find(|(_, peer)| peer.name == step.node).map(|(slot, _)| *slot);
-    let key = step.resource.as_deref().map(|resource| catalogue.key(resource, step.copy));
-    let node = slot.and_then(|slot| source.book.nodes.get(&slot));
-    let key = node.zip(key).map(|(node, key)| node.own_key(key, catalogue));
-    let record = node.and_then(|node| node.records.get(key.as_ref()?));
-    let is_sought =
-        step.task == Task::Probe && record.is_some_and(|it| it.in_flight == Some(Action::Monitor));
-    let progress = if step.in_flight || is_sought { Progress::Ordered } else { Progress::Waits };
-    let is_address: bool = step.resource.as_ref().is_some_and(|name| catalogue.is_address(name));
-    Item { slot, key, is_address, progress }
 }
 
 /// Where no probe is planned any more, everything is known. Who is to be fenced is not asked.
@@ -617,7 +591,7 @@ fn waits_for_strays(
         other.task == Task::Fence || other.task == Task::Stop && other.resource == step.resource
     };
     source.book.strays(step.resource.as_deref().unwrap_or_default(), catalogue).any(|slot| {
-        let mut steps = transition.items.iter().zip(&transition.plan.steps);
+        let mut steps = transition.steps_of(None).chain(transition.steps_of(step.resource.as_deref()));
         // Who has left in maintenance is not fenced.
         let is_left = source.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_released);
         step.task == Task::Start && (source.context.view.has(slot) || is_left)
@@ -627,15 +601,16 @@ fn waits_for_strays(
 
 /// Nothing is under way on a node that wants to leave, and everything was looked for there.
 fn is_empty(source: StatusSource<'_>, transition: &Transition, slot: u8) -> bool {
-    let mut steps = transition.items.iter().zip(&transition.plan.steps);
-    let is_sought = steps.any(|(item, step)| {
-        step.task == Task::Probe && item.slot == Some(slot) && item.progress != Progress::Done
-    });
+    let is_sought = || {
+        let mut steps = (0..transition.plan.steps.len()).map(|number| transition.step(number));
+        steps.any(|(item, step)| {
+            step.task == Task::Probe && item.slot == Some(slot) && item.progress != Progress::Done
+        })
+    };
     let node = source.book.nodes.get(&slot);
-    let is_busy = node.is_some_and(|node| node.records.values().any(|record| record.in_flight.is_some()));
-    let awaits_fencing: bool =
-        transition.plan.steps.iter().any(|step| step.task == Task::Fence) && awaits_lost_source(source, slot);
-    !is_sought && !is_busy && !awaits_fencing && !is_target(source, slot) && !is_source(source, slot)
+    let is_busy = node.is_some_and(|node| node.records.in_flight().next().is_some());
+    let awaits_fencing: bool = transition.has_node_step(Task::Fence) && awaits_lost_source(source, slot);
+    !is_busy && !awaits_fencing && !is_target(source, slot) && !is_source(source, slot) && !is_sought()
 }
 
 /// Without quorum a resource stays as it is if it would have to start where it was not.
@@ -657,36 +632,19 @@ fn may_move(source: StatusSource<'_>, transition: &Transition, order: &Order, ca
     {
         return true;
     }
-    let starts = transition.items.iter().zip(&transition.plan.steps).filter(|(item, step)| {
-        item.key.as_ref() == Some(key) && matches!(step.task, Task::Start | Task::MigrateFrom | Task::Promote)
-    });
+    let starts = transition
+        .steps_on(key)
+        .filter(|(_, step)| matches!(step.task, Task::Start | Task::MigrateFrom | Task::Promote));
     let mut places = starts.filter_map(|(item, _)| item.slot);
     places.all(|slot| record(slot).is_some_and(|record| record.is_held))
-}
-
-/// Nobody is told before something that has begun already.
-fn skip_late_notices(plan: &Plan, items: &mut [Item]) {
-    for number in 0..items.len() {
-        let mut then = plan.steps.iter().zip(&*items).filter(|(step, _)| {
-            step.after.contains(&(number as u32)) && !matches!(step.task, Task::NotifyBefore(_))
-        });
-        let is_late = matches!(plan.steps[number].task, Task::NotifyBefore(_))
-            && then.all(|(_, item)| item.progress != Progress::Waits);
-        if is_late {
-            items[number].progress = Progress::Done;
-        }
-    }
 }
 
 /// Whether no copy can be promoted where nobody has looked yet: on nodes that are asked, or still have to be fenced.
 fn is_alone(transition: &Transition, order: &Order, catalogue: &Catalogue) -> bool {
     let Some(key) = &order.key else { return true };
     let needs_fencing = catalogue.fence(&key.resource) != Some(Fence::Lease);
-    let mut open = transition
-        .items
-        .iter()
-        .zip(&transition.plan.steps)
-        .filter(|(item, _)| item.progress != Progress::Done);
+    let steps = transition.steps_of(None).chain(transition.steps_of(Some(&key.resource)));
+    let mut open = steps.filter(|(item, _)| item.progress != Progress::Done);
     !open.any(|(item, step)| match step.task {
         Task::Probe => item.key.as_ref().is_some_and(|other| other.resource == key.resource),
         Task::Fence => needs_fencing,

@@ -1,5 +1,7 @@
 //! From a dispatched action to its reported result.
 
+use std::collections::BTreeSet;
+
 use ringbeat_common::view::View;
 use ringbeat_policy::desired::{Action, Moment};
 use ringbeat_policy::plan::Task;
@@ -196,7 +198,20 @@ impl Executor {
 
     pub(super) fn tell_terms(&mut self, key: &Key) {
         if let Some(terms) = self.own.terms(key) {
+            self.untold_terms.insert(key.clone());
             self.submit(terms);
+        }
+    }
+
+    /// Sends the terms of all instances; or, beside those that the members may lack anyway, only of these.
+    pub(super) fn repeat_terms(&mut self, only: Option<&BTreeSet<Key>>) {
+        let mut keys: BTreeSet<Key> = std::mem::take(&mut self.untold_terms);
+        match only {
+            Some(changed) => keys.extend(changed.iter().cloned()),
+            None => keys.extend(self.own.records.keys().cloned()),
+        }
+        for key in keys {
+            self.tell_terms(&key);
         }
     }
 

@@ -1,5 +1,6 @@
 //! The inputs and outputs of the executor.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
@@ -60,6 +61,8 @@ pub(crate) enum ExecutorInput<'a> {
 
     /// The context has a new view. The report is made next.
     ViewBegan,
+    /// The members need the terms on which instances reload: of all, or of those that a short report has.
+    RepeatTerms(Option<&'a BTreeSet<Key>>),
     /// That report has been sent.
     Reported,
     ViewEnded,

@@ -7,7 +7,7 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `interface`, `queries` | inputs and outputs; read access |
+//! | `interface`, `queries`, `key_index` | inputs and outputs; read access, and its indexes |
 //! | `actions` | from a dispatched action to its reported result |
 //! | `own` | the resources on this node, and the rules for each result |
 //! | `node` | views, configurations, the watchdog and shutdown |
@@ -18,6 +18,7 @@
 
 mod actions;
 mod interface;
+mod key_index;
 mod node;
 mod own;
 mod prepared;
@@ -32,8 +33,10 @@ use ringbeat_common::view::View;
 use ringbeat_policy::desired::Moment;
 
 pub(super) use self::interface::{ExecutorInput, ExecutorOutput};
+use self::key_index::KeyIndex;
 use self::own::Own;
 pub(super) use self::own::restart::SavedResources;
+use self::queries::is_held_alone;
 use super::catalogue::Catalogue;
 use super::context::NodeContext;
 use super::interface::PreparedStart;
@@ -44,6 +47,8 @@ use crate::mutation::Mutation;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Executor {
     own: Own,
+    needing_fencing: KeyIndex,
+    held_alone: KeyIndex,
     /// The actions of this view that involved this node. Each update carries the count, so the members know which it has missed.
     orders_received: u64,
     /// Nodes that are being fenced from here, and the view in which that began.
@@ -66,6 +71,8 @@ pub(super) struct Executor {
     rejoined_in: View,
     /// Instances whose score is older than that view or than this node's attributes, until they are checked.
     outdated_scores: BTreeSet<Key>,
+    /// Instances whose terms of a reload the ring may not have delivered.
+    untold_terms: BTreeSet<Key>,
     /// That is logged once in each view.
     has_dropped_attribute: bool,
     outputs: VecDeque<ExecutorOutput>,
@@ -131,6 +138,7 @@ impl Executor {
             }
 
             ExecutorInput::ViewBegan => self.begin_view(context),
+            ExecutorInput::RepeatTerms(only) => self.repeat_terms(only),
             ExecutorInput::Reported => self.follow_report(context),
             ExecutorInput::ViewEnded => self.own.void(),
             ExecutorInput::QuorumChanged => self.own.set_quorate(context.quorate),
@@ -194,8 +202,13 @@ impl Executor {
     }
 
     /// To be called after each input of the machine.
-    pub(super) fn settle(&mut self, context: &NodeContext) {
-        self.own.is_frozen = context.is_frozen() || context.is_unconfirmed();
+    pub(super) fn settle(&mut self, context: &NodeContext, known: Option<&Catalogue>) {
+        let Self { own, needing_fencing, held_alone, .. } = self;
+        own.is_frozen = context.is_frozen() || context.is_unconfirmed();
+        let catalogue: Option<&Catalogue> = context.catalogue.as_deref();
+        needing_fencing.follow(&own.records, known, |key, record| own.needs_fencing(key, record, known));
+        held_alone.follow(&own.records, catalogue, |key, record| is_held_alone(key, record, catalogue));
+        own.records.settle();
     }
 
     pub(super) const fn reserve_id(&mut self) -> u64 {

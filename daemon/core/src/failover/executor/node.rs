@@ -1,5 +1,7 @@
 //! What concerns the node as a whole: views, configurations, attributes, the watchdog and shutdown.
 
+use std::collections::BTreeSet;
+
 use ringbeat_common::view::View;
 use ringbeat_policy::signal::SignalKind;
 
@@ -7,7 +9,9 @@ use super::Executor;
 use super::interface::ExecutorOutput;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
-use crate::failover::message::{ByResource, Fact, Key, Message, Record, Standing, Traits, Update, Version};
+use crate::failover::message::{
+    ByResource, Fact, Key, Message, Record, Records, Standing, Traits, Update, Version,
+};
 use crate::failover::news::News;
 use crate::mutation::Mutation;
 
@@ -26,18 +30,34 @@ impl Executor {
         if self.own.traits.is_silent {
             self.rejoin(context);
         }
-        for key in self.own.records.keys().cloned().collect::<Vec<Key>>() {
-            self.tell_terms(&key);
-        }
     }
 
-    /// What this node says of itself when a view begins. `company` are the members of the view before.
-    pub(crate) fn report(&self, context: &NodeContext, company: u64, merged_view: View) -> Vec<Fact> {
+    /// The records that a short report has beside the page that the members know. None if the page has to be replaced.
+    pub(crate) fn changes_to(&self, page: &Records) -> Option<BTreeSet<Key>> {
+        let mut keys: BTreeSet<Key> = self.own.records.changed_since(page)?;
+        // Their updates may be delivered before the last report, and are compared with the reported record.
+        let open = self.own.records.unusual().filter(|(_, it)| it.failed.is_some() || it.in_flight.is_some());
+        keys.extend(open.map(|(key, _)| key.clone()));
+        Some(keys)
+    }
+
+    /// What this node says of itself when a view begins, with all records or only these. `company` are the members of the view before.
+    pub(crate) fn report(
+        &self,
+        context: &NodeContext,
+        company: u64,
+        merged_view: View,
+        only: Option<&BTreeSet<Key>>,
+    ) -> Vec<Fact> {
         let version: Version = context.reported_version(self.has_active());
         let standing = Standing { version, company, traits: self.own.traits.clone(), ..Standing::default() };
         let mut facts: Vec<Fact> =
             vec![Fact::Sender { slot: self.own.slot, standing: Box::new(standing), merged_view }];
-        for (key, record) in &self.own.records {
+        let records: Vec<(&Key, &Record)> = match only {
+            Some(keys) => keys.iter().filter_map(|key| self.own.records.get_key_value(key)).collect(),
+            None => self.own.records.iter().collect(),
+        };
+        for (key, record) in records {
             let mut record: Record = record.clone();
             if context.mutation == Mutation::FlightForgotten {
                 record.in_flight = None;
@@ -65,6 +85,7 @@ impl Executor {
                 self.is_disarming = false;
                 self.outputs.push_back(ExecutorOutput::Unwatched);
             }
+            Message::Terms(key, _) => drop(self.untold_terms.remove(key)),
             Message::Fenced { slot, .. } => {
                 self.fencing.remove(slot);
                 self.fenced.remove(slot);
@@ -79,6 +100,7 @@ impl Executor {
             self.withdraw_starts();
         }
         let updates: Vec<Update> = self.own.learn(catalogue, &mut self.outputs);
+        self.untold_terms.extend(updates.iter().map(|update| update.key.clone()));
         self.tell_news(updates);
         self.tell_readability(context);
 
@@ -112,6 +134,7 @@ impl Executor {
     pub(super) fn adopt(&mut self, catalogue: Option<&Catalogue>) {
         if let Some(catalogue) = catalogue {
             let news: Vec<Update> = self.own.adopt(catalogue);
+            self.untold_terms.extend(news.iter().map(|update| update.key.clone()));
             self.tell_news(news);
         }
     }

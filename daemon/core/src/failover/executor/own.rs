@@ -17,7 +17,7 @@ use super::interface::ExecutorOutput;
 use crate::failover::catalogue::{Catalogue, Shelf, is_migratable, on_fail, operation};
 use crate::failover::interface::Act;
 use crate::failover::message::{
-    ByResource, Definition, Ended, Key, Order, Record, Traits, Update, action_of, hear,
+    ByResource, Definition, Ended, Key, Order, Record, Records, Traits, Update, action_of,
 };
 
 mod attributes;
@@ -37,7 +37,7 @@ pub(super) struct Own {
     pub(super) slot: u8,
     pub(super) name: String,
     pub(super) traits: Traits,
-    pub(super) records: BTreeMap<Key, Record>,
+    pub(super) records: Records,
     /// What each was started with: a stop needs it when it is not configured any more.
     definitions: BTreeMap<Key, Arc<Resource>>,
     /// The same of what a daemon before this one has left, until a probe has said whether it still runs.
@@ -82,7 +82,10 @@ impl Own {
     pub(super) fn set_quorate(&mut self, quorate: bool) {
         self.quorate = quorate;
         self.traits.had_quorum |= quorate;
-        self.records.values_mut().for_each(|record| record.hold(quorate && !self.is_frozen));
+        if quorate && !self.is_frozen {
+            let outdated = self.records.unusual().filter(|(_, record)| record.is_held != record.is_active());
+            self.records.update(outdated.map(|(key, _)| key.clone()).collect(), |record| record.hold(true));
+        }
     }
 
     pub(super) fn check_invariants(&self) {
@@ -562,7 +565,7 @@ impl Own {
 
     /// All copies have been told what was done to some of them.
     pub(super) fn heard(&mut self, resource: &str, action: Action) {
-        hear(&mut self.records, resource, action);
+        self.records.mark_told(resource, action);
     }
 
     /// Only the lease keeps it single; so it is taken if nobody knows.
@@ -601,13 +604,16 @@ impl Own {
         resource.meta.fence.or(resource.kind.map(Kind::fence))
     }
 
-    /// Whether anything here may need fencing although no configured resource does.
-    pub(super) fn may_need_fencing(&self) -> bool {
-        self.records.values().any(|record| record.is_unleased)
-            || self
-                .definitions
-                .values()
-                .any(|it| it.meta.fence.or(it.kind.map(Kind::fence)) == Some(Fence::Required))
+    /// Whether this instance may run here with only fencing to protect it.
+    pub(super) fn needs_fencing(&self, key: &Key, record: &Record, catalogue: Option<&Catalogue>) -> bool {
+        let fence = || catalogue.and_then(|known| known.fence(&key.resource)).or_else(|| self.fence(key));
+        (record.is_active() || record.may_arrive)
+            && match fence() {
+                Some(Fence::Required) => true,
+                // What was started without a lease stays so, whatever is wanted by now.
+                Some(Fence::Lease) => record.is_unleased,
+                Some(Fence::None) | None => false,
+            }
     }
 
     fn on_fail(&self, key: &Key, failed: Failed) -> Option<OnFail> {

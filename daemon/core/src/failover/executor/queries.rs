@@ -1,17 +1,15 @@
 //! Read access to the executor.
 
-use std::collections::BTreeMap;
-
 use ringbeat_common::view::View;
-use ringbeat_policy::desired::{Fence, Resource};
+use ringbeat_policy::desired::{Resource, Role};
 
 use super::Executor;
 use crate::failover::catalogue::Catalogue;
 use crate::failover::interface::PreparedStart;
-use crate::failover::message::{Key, Record, Traits};
+use crate::failover::message::{Key, Record, Records, Traits};
 
 impl Executor {
-    pub(crate) const fn records(&self) -> &BTreeMap<Key, Record> {
+    pub(crate) const fn records(&self) -> &Records {
         &self.own.records
     }
 
@@ -63,24 +61,17 @@ impl Executor {
 
     /// Whether a resource may run here that only fencing protects.
     pub(crate) fn needs_fencing(&self, known: Option<&Catalogue>) -> bool {
-        // This runs after every input, so the common case compares no names.
-        if !known.as_ref().is_some_and(|known| known.has_fenced) && !self.own.may_need_fencing() {
-            return false;
-        }
-        // Both maps are sorted by name, so one pass replaces a lookup for each resource.
-        let mut configured = known.iter().flat_map(|known| known.fences()).peekable();
-        let needs = |(key, record): (&Key, &Record)| {
-            while configured.next_if(|(name, _)| *name < key.resource.as_str()).is_some() {}
-            let fence = configured.peek().filter(|(name, _)| *name == key.resource).map(|(_, fence)| *fence);
-            match fence.or_else(|| self.own.fence(key)) {
-                Some(Fence::Required) => true,
-                // What was started without a lease stays so, whatever is wanted by now.
-                Some(Fence::Lease) => record.is_unleased,
-                Some(Fence::None) | None => false,
-            }
-        };
-        let mut active =
-            self.own.records.iter().filter(|(_, record)| record.is_active() || record.may_arrive);
-        active.any(needs)
+        self.needing_fencing
+            .any(&self.own.records, known, |key, record| self.own.needs_fencing(key, record, known))
     }
+
+    /// Whether something has started here that runs on only one node.
+    pub(crate) fn is_holder(&self, catalogue: Option<&Catalogue>) -> bool {
+        self.held_alone.any(&self.own.records, catalogue, |key, record| is_held_alone(key, record, catalogue))
+    }
+}
+
+pub(super) fn is_held_alone(key: &Key, record: &Record, catalogue: Option<&Catalogue>) -> bool {
+    let lone = || catalogue.map_or(Some(Role::Started), |known| known.lone(&key.resource));
+    record.role.is_active() && record.failed.is_none() && lone().is_some_and(|role| record.reaches(role))
 }

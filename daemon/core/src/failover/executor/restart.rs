@@ -9,6 +9,11 @@ impl Executor {
     pub(crate) fn save(&self) -> SavedResources {
         let Self {
             own,
+            // They follow from the records.
+            needing_fencing: _,
+            held_alone: _,
+            // The next daemon's first report is a full one.
+            untold_terms: _,
             // The restart waits for fence agents, and for `is_drained`.
             fencing: _,
             fenced: _,

@@ -13,7 +13,6 @@ use ringbeat_policy::status::{Failed, HardError, Migration};
 
 use super::codec::wire_struct;
 use super::definition::Definition;
-use super::key::Key;
 use super::order::Order;
 use super::staleness::Staleness;
 
@@ -173,6 +172,14 @@ impl Record {
             Task::EndMonitor(interval) => self.monitors.retain(|other| *other != interval),
             _ => self.in_flight = action_of(task).or(self.in_flight),
         }
+    }
+
+    /// The node has begun the prepared start of an address with this definition.
+    pub(crate) fn begin_prepared(&mut self, definition: Definition, address: Option<IpAddr>) {
+        self.hard_error = self.hard_error.filter(|_| self.definition.may_be(definition));
+        (self.definition, self.is_unleased) = (definition, false);
+        self.addresses = address.into_iter().collect();
+        self.begin(Task::Start);
     }
 
     /// Something is on its way to this node, alive. To whoever knows nothing of [`Migration`] that is a failure until it has arrived.
@@ -380,13 +387,6 @@ pub(crate) fn is_missed(record: &Record) -> bool {
         && record.role.is_active()
         && record.last_failure.is_some()
         && record.failed.is_some_and(|it| it.interval_ms != 0)
-}
-
-/// What was done on one node is known to the others.
-pub(crate) fn hear(records: &mut BTreeMap<Key, Record>, resource: &str, action: Action) {
-    let found =
-        records.iter_mut().filter(|(key, record)| key.resource == resource && record.untold == Some(action));
-    found.for_each(|(_, record)| record.untold = None);
 }
 
 /// What resources have failed, by their names with the copy.

@@ -5,7 +5,7 @@
 //! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come, and where to;
 //!          from version 5 on also its hard error; from version 7 on, for each node in it, when it may have rejoined;
 //!          from version 8 on, after each hard error, whether the record is stale, and whether the resource may arrive;
-//!          from version 9 on, after a list of orders, the motive of each
+//!          from version 9 on, after a list of orders, the motive of each, and a report may be short
 //! ```
 //! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](ringbeat_cluster::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
@@ -21,6 +21,7 @@ use super::definition::Definition;
 use super::key::Key;
 use super::node::{Reading, Standing, Traits};
 use super::order::Order;
+use super::pages::PageDigests;
 use super::record::Record;
 use super::standby::StandbyPlan;
 
@@ -29,6 +30,8 @@ const MARK: u8 = 32;
 pub(super) const MARKS: u8 = 8;
 /// From this version on orders have their motives.
 const MOTIVES: u8 = 9;
+/// From this version on a report may have [`Fact::Pages`].
+pub(crate) const SHORT_REPORTS: u8 = 9;
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_failover(bytes: &[u8]) -> bool {
@@ -55,6 +58,8 @@ pub(crate) enum Fact {
     Absence(u8, Reading),
     /// The longest watchdog timeout and the longest extension that a lost node may be using, in ms.
     Watchdog(u64, u64),
+    /// The pages that the sender has, and which of them its records only amend.
+    Pages(PageDigests),
 }
 wire_struct!(Losses { serial, count, last });
 
@@ -154,6 +159,10 @@ impl Wire for Fact {
                 bytes.put_u8(6);
                 (*timeout_ms, *extension_ms).put(bytes);
             }
+            Self::Pages(pages) => {
+                bytes.put_u8(7);
+                pages.put(bytes);
+            }
         }
     }
 
@@ -166,13 +175,14 @@ impl Wire for Fact {
             4 => Self::Losses(u8::take(bytes)?, Losses::take(bytes)?),
             5 => Self::Absence(u8::take(bytes)?, Reading::take(bytes)?),
             6 => Self::Watchdog(u64::take(bytes)?, u64::take(bytes)?),
+            7 => Self::Pages(PageDigests::take(bytes)?),
             _ => return None,
         })
     }
 }
 
 /// Writes the fields of a record that follow the whole list.
-fn put_additions(record: &Record, bytes: &mut BytesMut) {
+pub(super) fn put_additions(record: &Record, bytes: &mut BytesMut) {
     (record.migration, record.target).put(bytes);
     record.hard_error.put(bytes);
     (record.stale, record.may_arrive).put(bytes);
@@ -446,6 +456,12 @@ mod tests {
             Fact::Record(2, key.clone(), record.clone()),
             Fact::Locks(view, vec![lock.clone()]),
             Fact::Fencing(5),
+            Fact::Pages(PageDigests {
+                digests: [(2, 77)].into(),
+                shortened: 4,
+                left_out: 9,
+                records_max: Some(8),
+            }),
             Fact::Losses(6, Losses { serial: 9, count: 2, last: Some(Moment(8)) }),
         ];
         let order = |task| Order {

@@ -228,10 +228,8 @@ impl Absences {
     ) {
         let (all, may_act) = (self, self.state.1);
         let spare_ns = catalogue.desired.cluster.grace_period_ms.saturating_mul((FLAPPING_PERIODS - 1) * MS);
-        let longest_ms = catalogue
-            .desired
-            .longest_delay_ms()
-            .saturating_add(longest_turn_wait_ms(&catalogue.desired, status));
+        let longest_ms =
+            catalogue.longest_delay_ms.saturating_add(longest_turn_wait_ms(&catalogue.desired, status));
         for (slot, peer) in &context.config.peers {
             let Some(node) = status.nodes.iter_mut().find(|node| node.name == peer.name) else { continue };
             let lost = all.peers.get(slot).filter(|_| may_act && !context.view.has(*slot));

@@ -28,10 +28,11 @@ use ringbeat_policy::status::Lock;
 
 use self::absent::Recalled;
 use self::bound::Forgotten;
+use self::short_reports::ShortReports;
 use super::calls::Calls;
 use crate::failover::catalogue::is_past;
 use crate::failover::message::{
-    Fact, Key, Order, Record, Standing, Terms, Traits, Update, Version, hear, is_told,
+    Fact, Key, Order, Record, Records, Standing, Terms, Traits, Update, Version, is_told,
 };
 use crate::failover::news::News;
 use crate::mutation::Mutation;
@@ -39,15 +40,23 @@ use crate::mutation::Mutation;
 mod absent;
 mod bound;
 mod primaries;
+mod short_reports;
 pub(super) mod stale;
 pub(super) mod status;
 mod strays;
+
+/// The resources whose records a status shows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Scope<'a> {
+    All,
+    Only(&'a BTreeSet<String>),
+}
 
 /// One node and what is on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Node {
     pub(crate) standing: Standing,
-    pub(crate) records: BTreeMap<Key, Record>,
+    pub(crate) records: Records,
 }
 
 impl Node {
@@ -73,6 +82,13 @@ impl Node {
         self.standing.doubt > self.standing.seen && !self.has_ended()
     }
 
+    /// It has reported in this view.
+    const fn attend(&mut self, view: View) {
+        let standing: &mut Standing = &mut self.standing;
+        (standing.seen, standing.doubt, standing.rejoined) = (view, View::NONE, View::NONE);
+        standing.is_fenced = false;
+    }
+
     /// What two members know of an absent node.
     fn join(&mut self, other: Self) {
         let doubt = self.standing.doubt.max(other.standing.doubt);
@@ -84,11 +100,13 @@ impl Node {
             if self.standing.traits.searched != other.standing.traits.searched {
                 self.standing.traits.searched = 0;
             }
-            for (key, record) in other.records {
-                let known = self.records.entry(key).or_insert_with(|| record.clone());
-                known.may_arrive |= record.may_arrive;
-                if record.is_active() && !known.is_active() {
-                    *known = record;
+            if self.records.digest() != other.records.digest() {
+                for (key, record) in &other.records {
+                    let known = self.records.entry(key.clone()).or_insert_with(|| record.clone());
+                    known.may_arrive |= record.may_arrive;
+                    if record.is_active() && !known.is_active() {
+                        *known = record.clone();
+                    }
                 }
             }
         }
@@ -104,6 +122,8 @@ struct Report {
     nodes: BTreeMap<u8, Node>,
     losses: BTreeMap<u8, Losses>,
     fencing: BTreeSet<u8>,
+    /// The absent nodes that it has fenced since.
+    fenced: Vec<(u8, Node)>,
 }
 
 /// The book.
@@ -133,6 +153,7 @@ pub(crate) struct Book {
     /// Whose reports have not come to their end; a bit for each.
     expected: u64,
     reports: BTreeMap<u8, Report>,
+    short: ShortReports,
     /// The newest locks in them: when they were decided, and who has told.
     reported_locks: ((View, u8), Vec<Lock>),
     forgotten: Forgotten,
@@ -160,6 +181,7 @@ impl Book {
             unechoed: BTreeMap::new(),
             expected: u64::MAX,
             reports: BTreeMap::new(),
+            short: ShortReports::default(),
             reported_locks: Default::default(),
             forgotten: Forgotten::default(),
             recalled: Recalled::default(),
@@ -172,6 +194,7 @@ impl Book {
     pub(super) fn enrol(&mut self, votes: BTreeMap<u8, u32>) {
         self.nodes.retain(|slot, _| votes.contains_key(slot));
         self.losses.retain(|slot, _| votes.contains_key(slot));
+        self.terms.retain(|(slot, _), _| votes.contains_key(slot));
         for slot in votes.keys() {
             let standing = Standing { is_fenced: true, ..Standing::default() };
             self.nodes.entry(*slot).or_insert_with(|| Node { standing, ..Node::default() });
@@ -180,7 +203,7 @@ impl Book {
     }
 
     /// A view begins. What is known stays as it is until all members have reported.
-    pub(super) fn begin(&mut self, view: View) {
+    pub(super) fn begin(&mut self, view: View, is_short: bool, entries_max: Option<usize>) {
         if !self.view.is_some() && self.mutation != Mutation::DoubtForgotten {
             self.doubt_absent(view);
         }
@@ -193,7 +216,19 @@ impl Book {
         self.reported_locks = Default::default();
         self.forgotten.reports = false;
         self.versions.clear();
-        self.terms.clear();
+        self.short = if is_short {
+            let kept = self.nodes.iter().filter(|_| !self.forgotten.pages);
+            ShortReports::keeping(
+                kept.map(|(slot, node)| (*slot, node.records.clone())).collect(),
+                entries_max,
+            )
+        } else {
+            ShortReports::default()
+        };
+        for slot in self.nodes.keys().filter(|slot| !is_short || !view.has(**slot)) {
+            let first = |slot: u8| (slot, Key::of(""));
+            self.terms.extract_if(first(*slot)..first(*slot + 1), |_, _| true).for_each(drop);
+        }
         self.calls = Calls::default();
         self.promotions.clear();
         self.unechoed.clear();
@@ -215,22 +250,73 @@ impl Book {
         }
     }
 
-    /// What this node remembers, for the others.
-    pub(super) fn memories(&self) -> Vec<Fact> {
+    /// To be called after each input.
+    pub(super) fn settle(&mut self) {
+        self.nodes.values_mut().for_each(|node| node.records.settle());
+    }
+
+    /// A node's records when the view began, if this member's report refers to them.
+    pub(super) fn kept_page(&self, slot: u8) -> Option<&Records> {
+        self.short.kept(slot)
+    }
+
+    pub(super) const fn awaits_pages(&self) -> bool {
+        self.short.awaits_pages()
+    }
+
+    pub(super) fn pages_owed_by(&self, own: u8) -> Option<Vec<Fact>> {
+        self.short.owed_by(own)
+    }
+
+    /// What this node remembers, for the others. `shortened` has its own bit if it reports only changes to its page.
+    pub(super) fn memories(&self, mut shortened: u64) -> Vec<Fact> {
         let mut facts = vec![Fact::Locks(self.locks.0, self.locks.1.clone())];
         facts.extend(self.losses.iter().map(|(slot, losses)| Fact::Losses(*slot, *losses)));
         for (slot, node) in self.nodes.iter().filter(|(slot, _)| !self.view.has(**slot)) {
             facts.push(Fact::Node(*slot, Box::new(self.recollection(node))));
-            facts.extend(node.records.iter().map(|(key, it)| Fact::Record(*slot, key.clone(), it.clone())));
+            if self.short.kept(*slot).is_some() && !node.records.is_empty() {
+                shortened |= 1 << slot;
+            } else {
+                facts.extend(
+                    node.records.iter().map(|(key, it)| Fact::Record(*slot, key.clone(), it.clone())),
+                );
+            }
         }
+        facts.extend(self.short.announcement(shortened).map(Fact::Pages));
         facts
     }
 
-    /// A part of a member's report; whether it was the last of all.
+    /// A part of a member's report, or of the pages behind it; whether it was the last of all.
     pub(super) fn report(&mut self, from: u8, is_last: bool, facts: Vec<Fact>) -> bool {
         if self.expected >> from & 1 == 0 {
             return false;
         }
+        if self.short.awaits_pages() {
+            self.short.receive(from, facts);
+        } else {
+            self.note_facts(from, facts);
+        }
+        if is_last {
+            self.expected &= !(1 << from);
+        }
+        if self.is_whole() && !self.short.awaits_pages() {
+            self.expected = self.short.find_debtors(self.view.members, self.mutation);
+        }
+        if self.is_whole() {
+            self.merge();
+        }
+        self.is_whole()
+    }
+
+    /// For a forecast: each member reports what is known of it already.
+    pub(super) fn assume_reports(&mut self) {
+        (self.expected, self.short) = (0, ShortReports::default());
+        for (_, node) in self.nodes.iter_mut().filter(|(slot, _)| self.view.has(**slot)) {
+            node.attend(self.view);
+        }
+    }
+
+    fn note_facts(&mut self, from: u8, facts: Vec<Fact>) {
         let report = self.reports.entry(from).or_default();
         for fact in facts {
             match fact {
@@ -248,21 +334,38 @@ impl Book {
                 Fact::Fencing(slot) => {
                     report.fencing.insert(slot);
                 }
+                Fact::Pages(pages) => self.short.announce(from, pages),
                 // Clocks differ between members, and the book does not.
                 Fact::Absence(..) | Fact::Watchdog(..) => {}
             }
         }
-        if is_last {
-            self.expected &= !(1 << from);
-            if self.expected == 0 {
-                self.merge();
+    }
+
+    /// The reports as they would be if none were short.
+    fn take_full_reports(&mut self) -> BTreeMap<u8, Report> {
+        let mut reports: BTreeMap<u8, Report> = std::mem::take(&mut self.reports);
+        // The merge replaces these. A page that is still shared would be copied for its first change.
+        for (_, node) in self.nodes.iter_mut().filter(|(slot, _)| self.view.has(**slot)) {
+            node.records = Records::default();
+        }
+        self.forgotten.reports |= self.short.is_too_much();
+        for (member, slot, mut page) in std::mem::take(&mut self.short).into_pages() {
+            let node: &mut Node = reports.entry(member).or_default().nodes.entry(slot).or_default();
+            for (key, record) in &node.records {
+                page.insert(key.clone(), record.clone());
+            }
+            node.records = page;
+        }
+        for report in reports.values_mut() {
+            for (slot, dead) in std::mem::take(&mut report.fenced) {
+                report.nodes.entry(slot).or_default().join(dead);
             }
         }
-        is_last && self.expected == 0
+        reports
     }
 
     fn merge(&mut self) {
-        let mut reports = std::mem::take(&mut self.reports);
+        let mut reports = self.take_full_reports();
         absent::drop_known_view(&mut reports);
         if self.has_majority() && self.mutation != Mutation::KnownViewDoubted {
             self.majority_view = self.view;
@@ -272,9 +375,7 @@ impl Book {
                 let own = reports.get_mut(slot).and_then(|report| report.nodes.remove(slot));
                 *node = own.unwrap_or_default();
                 self.versions.insert(*slot, node.standing.version);
-                (node.standing.seen, node.standing.doubt, node.standing.is_fenced) =
-                    (self.view, View::NONE, false);
-                node.standing.rejoined = View::NONE;
+                node.attend(self.view);
                 continue;
             }
             let is_certain = is_certain(&reports, &self.votes, *slot);
@@ -307,16 +408,17 @@ impl Book {
         let members = || self.nodes.iter().filter(|(slot, _)| self.view.has(**slot));
         let has_missed = |by: u8, key: &Key| {
             members().any(|(slot, node)| {
-                let runs = node.records.iter().any(|(of, record)| {
-                    of.resource == key.resource && record.role.is_active() && record.role != Role::Promoted
-                });
+                let runs = node
+                    .records
+                    .of(&key.resource)
+                    .any(|(_, record)| record.role.is_active() && record.role != Role::Promoted);
                 let company = self.nodes.get(&by).map_or(0, |node| node.standing.company);
                 runs && *slot != by && company >> slot & 1 == 0
             })
         };
         let mut anew = Vec::new();
         for (slot, node) in members() {
-            let promoted = node.records.iter().filter(|(_, record)| record.role == Role::Promoted);
+            let promoted = node.records.unusual().filter(|(_, record)| record.role == Role::Promoted);
             anew.extend(
                 promoted.map(|(key, _)| (*slot, key.clone())).filter(|(by, key)| has_missed(*by, key)),
             );
@@ -337,22 +439,27 @@ impl Book {
 
     /// News of a resource on a member, which had heard of so many orders. Whoever speaks has not been fenced.
     pub(super) fn update(&mut self, from: u8, heard: u64, update: Update) {
+        let is_whole: bool = self.is_whole();
         let Some(node) = self.page(from) else { return };
         node.standing.is_fenced = false;
         let Update { key, mut record, ended, .. } = update;
         if !ended.is_some_and(|(task, _)| is_told(task)) {
             // Others may have been told since this was sent.
-            record.untold = node.records.get(&key).and_then(|known| known.untold);
+            // Until the book is whole nobody is, and a short report may have left the record out.
+            record.untold =
+                node.records.get(&key).map_or(record.untold.filter(|_| !is_whole), |known| known.untold);
         }
         if self.mutation != Mutation::OrdersOvertaken {
             self.calls.renew(from, heard, &key, &mut record);
         }
-        self.page(from).and_then(|node| node.records.insert(key, record));
+        if let Some(node) = self.page(from) {
+            node.records.insert(key, record);
+        }
     }
 
     /// All copies have been told what was done to some of them.
     pub(super) fn heard(&mut self, resource: &str, action: Action) {
-        self.nodes.values_mut().for_each(|node| hear(&mut node.records, resource, action));
+        self.nodes.values_mut().for_each(|node| node.records.mark_told(resource, action));
     }
 
     /// News of a member itself. That a gate has opened, or a watchdog is armed, changes no plan.
@@ -423,10 +530,10 @@ impl Book {
         self.runners(key).any(|(_, record)| record.definition.is_known() && record.failed.is_none())
     }
 
-    /// What the other members than this one may run.
-    pub(crate) fn active_beside(&self, own: u8) -> impl Iterator<Item = (&Key, &Record)> {
+    /// The records of the other members than this one.
+    pub(crate) fn pages_beside(&self, own: u8) -> impl Iterator<Item = &Records> {
         let others = self.nodes.iter().filter(move |(slot, _)| **slot != own && self.view.has(**slot));
-        others.flat_map(|(_, node)| &node.records).filter(|(_, record)| record.is_active())
+        others.map(|(_, node)| &node.records)
     }
 
     /// An order stands: it may be under way from now on.
@@ -468,13 +575,17 @@ impl Book {
         self.fencing.remove(&slot);
         let rejoined = if may_run_on { View { epoch: began.epoch + 1, ..View::NONE } } else { View::NONE };
         let standing = Standing { seen: began, rejoined, is_fenced: true, ..Standing::default() };
-        let dead = Node { standing, records: BTreeMap::new() };
+        let dead = Node { standing, ..Node::default() };
         let is_back = self.view.has(slot) && began < self.view;
         if let Some(report) = self.reports.get_mut(&by).filter(|_| self.expected != 0) {
             // He had said that he was at it.
             report.fencing.remove(&slot);
-            if is_dead && !is_back {
+            if is_dead && !self.view.has(slot) {
+                report.fenced.push((slot, dead.clone()));
+            } else if is_dead && !is_back && slot == by {
+                // Of a member, only its own report counts.
                 report.nodes.entry(slot).or_default().join(dead.clone());
+                self.short.drop_own_page(by);
             }
         }
         let Some(node) = self.nodes.get_mut(&slot) else { return false };
@@ -549,9 +660,8 @@ fn is_certain(reports: &BTreeMap<u8, Report>, votes: &BTreeMap<u8, u32>, slot: u
 }
 
 /// Forgets failures on one node. Whether something that was broken is well by now is for that node to say.
-fn clean(records: &mut BTreeMap<Key, Record>, resource: Option<&str>, is_member: bool) {
-    for (_, record) in records.iter_mut().filter(|(key, _)| resource.is_none_or(|name| name == key.resource))
-    {
+fn clean(records: &mut Records, resource: Option<&str>, is_member: bool) {
+    for (_, record) in records.select_mut(|key, _| resource.is_none_or(|name| name == key.resource)) {
         let failed = record.failed.filter(|_| is_member && record.is_broken());
         record.clean();
         record.failed = record.failed.or(failed);

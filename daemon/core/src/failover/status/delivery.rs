@@ -1,7 +1,7 @@
 //! The effect of each message on the cluster status. All members apply the messages in the same order.
 
 use ringbeat_common::view::View;
-use ringbeat_policy::desired::Role;
+use ringbeat_policy::desired::{Fence, Role};
 use ringbeat_policy::plan::{Motive, Task};
 
 use super::ClusterStatus;
@@ -10,7 +10,7 @@ use super::interface::{ResourceChange, StatusEvent};
 use super::migration::{is_rechecked, remind_targets};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Fact, Key, Message, Order, Refresh, Staleness, Traits, Update};
+use crate::failover::message::{Fact, Key, Message, Order, Record, Refresh, Staleness, Traits, Update};
 use crate::failover::news::News;
 use crate::failover::told::Told;
 use crate::mutation::Mutation;
@@ -22,6 +22,7 @@ impl ClusterStatus {
             self.standby.end();
             self.events.push_back(StatusEvent::StandbyEnded);
         }
+        self.log_changes(&message);
         match message {
             Message::Report { is_last, facts } => self.take_report(from, is_last, facts, context, now_ns),
             Message::Orders(orders) => self.take_orders(from, orders, context),
@@ -74,6 +75,24 @@ impl ClusterStatus {
         }
     }
 
+    fn log_changes(&mut self, message: &Message) {
+        match message {
+            Message::Update(_, update) => self.changes.note(&update.key.resource),
+            Message::Terms(key, _) => self.changes.note(&key.resource),
+            Message::Heard { resource, .. } => self.changes.note(resource),
+            Message::Orders(orders) => {
+                for order in orders {
+                    match &order.key {
+                        Some(key) => self.changes.note(&key.resource),
+                        None => self.changes.note_all(),
+                    }
+                }
+            }
+            Message::Standby(_) | Message::Withdraw | Message::Withdrawn | Message::TakenOver(_) => {}
+            _ => self.changes.note_all(),
+        }
+    }
+
     fn take_report(&mut self, from: u8, is_last: bool, facts: Vec<Fact>, context: &NodeContext, now_ns: u64) {
         for fact in &facts {
             match *fact {
@@ -84,8 +103,12 @@ impl ClusterStatus {
                 _ => {}
             }
         }
+        let awaited_pages: bool = self.book.awaits_pages();
         let is_whole: bool = self.book.report(from, is_last, facts);
         if !is_whole {
+            if !awaited_pages && let Some(pages) = self.book.pages_owed_by(context.config.own) {
+                self.events.push_back(StatusEvent::PagesOwed(pages));
+            }
             return;
         }
         self.absent.is_outdated = true;
@@ -95,9 +118,12 @@ impl ClusterStatus {
         for key in remind_targets(context, &mut self.book) {
             self.events.push_back(StatusEvent::MigrationAwaited(key));
         }
-        let records = self.book.nodes.get(&context.config.own).into_iter().flat_map(|own| &own.records);
+        let records =
+            self.book.nodes.get(&context.config.own).into_iter().flat_map(|own| own.records.unusual());
+        // The merge has changed this for no other instance.
+        let promoted = records.filter(|(_, record)| record.role == Role::Promoted);
         let unnotified =
-            records.filter_map(|(key, record)| record.untold.map(|action| (key.clone(), action)));
+            promoted.filter_map(|(key, record)| record.untold.map(|action| (key.clone(), action)));
         self.events.push_back(StatusEvent::Reported { unnotified: unnotified.collect() });
         self.tell_coordinator(context);
     }
@@ -140,9 +166,20 @@ impl ClusterStatus {
             routine,
             is_unprobed: is_outdated && update.ended == Some((Task::Stop, true)),
             is_score,
+            is_memorable: self.is_memorable(from, &update, context),
             is_progress: self.book.is_first_failure(from, &update) || is_rechecked(&self.book, from, &update),
         }));
         self.book.update(from, heard, update);
+    }
+
+    fn is_memorable(&self, from: u8, Update { key, record, .. }: &Update, context: &NodeContext) -> bool {
+        let known: Option<&Record> = self.book.nodes.get(&from).and_then(|node| node.records.get(key));
+        let is_leased =
+            || context.catalogue.as_ref().is_some_and(|it| it.fence(&key.resource) == Some(Fence::Lease));
+        [known, Some(record)]
+            .into_iter()
+            .flatten()
+            .any(|record| record.failures().is_some() || record.is_unleased && is_leased())
     }
 
     fn routine(&self, from: u8, update: &Update, context: &NodeContext) -> Option<RoutineUpdate> {

@@ -6,7 +6,7 @@ use ringbeat_policy::plan::Task;
 
 use super::book::stale::RoutineUpdate;
 use crate::failover::catalogue::Catalogue;
-use crate::failover::message::{Cleanup, Key, Message, Order, Refresh, StandbyPlan};
+use crate::failover::message::{Cleanup, Fact, Key, Message, Order, Refresh, StandbyPlan};
 use crate::failover::news::News;
 use crate::failover::told::Told;
 
@@ -39,6 +39,8 @@ pub(crate) enum StatusEvent {
     Reported {
         unnotified: Vec<(Key, Action)>,
     },
+    /// Some member lacks these pages behind this node's short report.
+    PagesOwed(Vec<Fact>),
     /// Another member coordinates from here on, within the same view.
     CoordinatorChanged,
     /// The traits or attributes of a member have changed.
@@ -99,6 +101,8 @@ pub(crate) struct ResourceChange {
     pub(crate) is_unprobed: bool,
     /// Only the promotion score is new.
     pub(crate) is_score: bool,
+    /// It may change the failures or the unleased instances that are persisted.
+    pub(crate) is_memorable: bool,
     /// It can happen only once to this resource on this node, so the plans that follow are no loop.
     pub(crate) is_progress: bool,
 }

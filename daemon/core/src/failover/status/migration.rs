@@ -36,7 +36,7 @@ pub(super) fn is_rechecked(book: &Book, slot: u8, update: &Update) -> bool {
 /// Source and target of all that is leaving a node, be it lost, or has left it and is not stopped there yet.
 pub(crate) fn ways(book: &Book) -> impl Iterator<Item = (u8, u8, Key)> {
     book.nodes.iter().flat_map(|(source, node)| {
-        let leaving = node.records.iter().filter(|(_, it)| {
+        let leaving = node.records.unusual().filter(|(_, it)| {
             matches!(
                 (it.migration, it.in_flight),
                 (Some(Migration::Ordered), Some(Action::MigrateTo)) | (Some(Migration::Sent), _)

@@ -10,21 +10,24 @@
 //! |---|---|
 //! | `interface`, `source` | inputs and events; read access |
 //! | `delivery` | the effect of each message |
-//! | `book`, `calls` | nodes and their resources; actions that have overtaken an update |
+//! | `book`, `calls` | nodes and their resources, and short reports of them; actions that have overtaken an update |
 //! | `absence`, `watchdog` | how long a node has been unreachable; when its watchdog has reset it |
 //! | `fence_order` | which partition fences first |
 //! | `memory` | fail counts and fencing history that outlast all nodes |
 //! | `standby`, `migration` | the standby plan; live migrations |
 //! | `protection`, `agent_changes`, `ungated`, `scores` | additions to the planner's input |
-//! | `journal` | events |
+//! | `journal`, `changes` | events; the resources that have changed lately |
+//! | `forecast` | the status after the loss of a member |
 //! | `restart` | what the next daemon gets |
 
 mod absence;
 mod agent_changes;
 mod book;
 mod calls;
+mod changes;
 mod delivery;
 mod fence_order;
+mod forecast;
 mod interface;
 mod journal;
 mod memory;
@@ -44,8 +47,12 @@ use ringbeat_common::view::View;
 use self::absence::Absences;
 use self::agent_changes::AgentChanges;
 use self::book::Book;
+pub(super) use self::book::Scope;
 pub(super) use self::book::stale::RoutineUpdate;
+use self::changes::ChangeLog;
+pub use self::changes::ChangeMark;
 use self::fence_order::FenceOrder;
+pub(super) use self::forecast::{Forecast, PageSummary};
 pub(super) use self::interface::{ResourceChange, StatusEvent, StatusInput};
 use self::journal::Journal;
 use self::memory::Past;
@@ -58,7 +65,7 @@ pub(super) use self::source::StatusSource;
 pub(super) use self::standby::PlanState;
 use self::watchdog::Watch;
 use super::context::NodeContext;
-use super::message::Fact;
+use super::message::{Fact, Records, SHORT_REPORTS};
 
 /// This member's copy of the cluster status.
 #[derive(Clone, Debug)]
@@ -75,6 +82,7 @@ pub(crate) struct ClusterStatus {
     agent_changes: AgentChanges,
     standby: PlanState,
     journal: Journal,
+    changes: ChangeLog,
     events: VecDeque<StatusEvent>,
 }
 
@@ -92,6 +100,7 @@ impl ClusterStatus {
             agent_changes: AgentChanges::default(),
             standby: PlanState::default(),
             journal: Journal::default(),
+            changes: ChangeLog::default(),
             events: VecDeque::new(),
         }
     }
@@ -133,6 +142,7 @@ impl ClusterStatus {
 
     /// To be called after each input of the machine.
     pub(super) fn settle(&mut self, context: &NodeContext, now_ns: u64) {
+        self.book.settle();
         self.absences.track_absences(context, now_ns);
         self.fence_order.follow(context, &self.book);
         // A witness keeps nothing that grows with resources times nodes.
@@ -140,12 +150,23 @@ impl ClusterStatus {
             self.book.bound(entries_max);
             self.past.forget_failures();
             self.journal = Journal::default();
+            self.changes.note_all();
         }
     }
 
-    /// What this member reports of other nodes when a view begins.
-    pub(super) fn report(&self, context: &NodeContext, now_ns: u64) -> Vec<Fact> {
-        let mut facts: Vec<Fact> = self.book.memories();
+    /// An input may have changed the status of any resource.
+    pub(super) fn note_any_change(&mut self) {
+        self.changes.note_all();
+    }
+
+    /// This node's page when the view began, if its report may be short.
+    pub(super) fn own_page(&self, context: &NodeContext) -> Option<&Records> {
+        self.book.kept_page(context.config.own)
+    }
+
+    /// What this member reports of other nodes when a view begins. `is_own_short`: it reports only changes to its own page.
+    pub(super) fn report(&self, context: &NodeContext, is_own_short: bool, now_ns: u64) -> Vec<Fact> {
+        let mut facts: Vec<Fact> = self.book.memories(u64::from(is_own_short) << context.config.own);
         facts.extend(self.absences.absence_facts(context, now_ns));
         facts.extend(self.watch.fact());
         facts
@@ -175,7 +196,9 @@ impl ClusterStatus {
         if quorate {
             self.events.extend(self.past.held_up.drain(..).map(StatusEvent::CleanupNeeded));
         }
-        self.book.begin(view);
+        // A view with the same members may have a new daemon, which has no pages. Only a failover is in a hurry.
+        let is_loss: bool = view.members != before.members && view.members & !before.members == 0;
+        self.book.begin(view, is_loss && context.protocol >= SHORT_REPORTS, context.config.entries_max);
         self.faults.clear();
         self.standby = PlanState::default();
         self.absences.track_absences(context, now_ns);

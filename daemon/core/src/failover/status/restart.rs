@@ -74,6 +74,7 @@ impl ClusterStatus {
             journal: _,
             // Of one view.
             faults: _,
+            changes: _,
             standby: _,
             events: _,
         } = self;

@@ -4,8 +4,9 @@ use ringbeat_policy::desired::{Fencing, Memory, Moment};
 use ringbeat_policy::status::{Instance, NodeState, Status};
 
 use super::ClusterStatus;
-use super::book::Book;
 use super::book::status::remembered;
+use super::book::{Book, Scope};
+use super::changes::ChangeLog;
 use super::scores::add_permanent_scores;
 use super::standby::PlanState;
 use super::ungated::block_ungated;
@@ -19,7 +20,7 @@ use crate::mutation::Mutation;
 pub(crate) struct StatusSource<'a> {
     pub(crate) context: &'a NodeContext,
     pub(crate) book: &'a Book,
-    status: &'a ClusterStatus,
+    pub(super) status: &'a ClusterStatus,
 }
 
 impl ClusterStatus {
@@ -36,9 +37,14 @@ impl<'a> StatusSource<'a> {
 
     /// What the policy plans for: the book, and what was given up on nodes that have gone since.
     pub(crate) fn status(self, catalogue: &Catalogue, now_ns: u64) -> Option<Status> {
+        self.status_of(catalogue, Scope::All, now_ns)
+    }
+
+    /// The same with the records of only some resources.
+    pub(crate) fn status_of(self, catalogue: &Catalogue, scope: Scope<'_>, now_ns: u64) -> Option<Status> {
         let Self { context, book, .. } = self;
         let mut status =
-            book.status(catalogue, &context.config.peers, context.moment(now_ns), context.quorate)?;
+            book.status(catalogue, scope, &context.config.peers, context.moment(now_ns), context.quorate)?;
         status.majority |= context.has_survivor;
         for node in status.nodes.iter_mut().filter(|node| node.state != NodeState::Online) {
             node.lost_tie = context.breaks_tie;
@@ -143,6 +149,10 @@ impl<'a> StatusSource<'a> {
         let is_followed: bool =
             partial.is_some() && self.coordinator().is_some_and(|slot| !self.cannot_read(slot));
         if is_followed { partial } else { whole.or(partial) }
+    }
+
+    pub(crate) const fn changes(self) -> &'a ChangeLog {
+        &self.status.changes
     }
 
     pub(crate) const fn standby(self) -> &'a PlanState {

@@ -77,3 +77,28 @@ fn the_coordinator_waits_for_an_extended_watchdog() {
     pass_time(&mut cluster, S);
     assert_eq!(cluster.tasks().len(), 1);
 }
+
+#[test]
+fn a_node_that_its_watchdog_has_ended_needs_no_fencing() {
+    let text = format!("[cluster]\nstonith_watchdog_timeout_ms = 4000\n{DUMMY}");
+    for is_armed in [true, false] {
+        let mut cluster = Cluster::new(3, &text);
+        cluster.run();
+        cluster.feed(0, Input::Watchdog { is_armed });
+        cluster.turn();
+        cluster.view(0b110);
+        let lost_ns = cluster.now_ns;
+        // The first timer compares the failures with the stored ones.
+        cluster.now_ns += S / 10;
+        cluster.feed(1, Input::Timeout);
+        let due_ns = cluster.coordinator().next_timeout().expect("there is one");
+        if is_armed {
+            // 1.25 times 4 s, 1.25 times a lease of 5 ms, and the margin.
+            assert_eq!(due_ns, lost_ns + 5_506_250_000);
+        }
+        cluster.now_ns = lost_ns + 5_506_250_000;
+        cluster.feed(1, Input::Timeout);
+        cluster.turn();
+        assert_eq!(cluster.tasks().contains(&(1, Task::Start)), is_armed);
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::{Cluster, Ended, Input, Key, S, Task, Told};
 
-const ADDRESS: &str = r#"
+pub(super) const ADDRESS: &str = r#"
     [[resource]]
     name = "ip"
     kind = "address"
@@ -10,15 +10,15 @@ const ADDRESS: &str = r#"
 "#;
 
 /// Lets the timers run until a standby plan is delivered.
-fn rest(cluster: &mut Cluster) {
-    for _ in 0..5 {
+pub(super) fn rest(cluster: &mut Cluster) {
+    for _ in 0..12 {
         cluster.now_ns += S / 10;
         (0..cluster.machines.len() as u8).for_each(|slot| cluster.feed(slot, Input::Timeout));
         cluster.turn();
     }
 }
 
-fn idle(nodes: u8, desired: &str) -> Cluster {
+pub(super) fn idle(nodes: u8, desired: &str) -> Cluster {
     let mut cluster = Cluster::new(nodes, desired);
     cluster.run();
     rest(&mut cluster);

@@ -1,15 +1,15 @@
 //! Builds the orders of a transition.
 
-use std::collections::BTreeSet;
-
 use ringbeat_policy::desired::Action;
 use ringbeat_policy::plan::{Motive, Step, Task};
 
-use super::{ORDERS_MAX, Progress, Transition};
+use super::ORDERS_MAX;
 use crate::failover::catalogue::Catalogue;
-use crate::failover::coordinator::load::Load;
+use crate::failover::coordinator::load::{ActionClass, Load};
 use crate::failover::coordinator::meta::{Meta, meta_of_step};
 use crate::failover::coordinator::migration::settled_arrivals;
+use crate::failover::coordinator::planned::Transition;
+use crate::failover::coordinator::tracker::Progress;
 use crate::failover::message::{Key, Order};
 use crate::failover::status::StatusSource;
 
@@ -44,9 +44,9 @@ pub(super) fn extra_probe(
     source.book.nodes.get(&slot)?.records.get(&key).filter(|it| it.in_flight.is_none())?;
     // The plan orders a start after all probes, but not a release.
     let is_early = next == Task::Release
-        && transition.items.iter().zip(&transition.plan.steps).any(|(item, step)| {
-            step.task == Task::Probe && item.key.as_ref() == Some(&key) && item.progress != Progress::Done
-        });
+        && transition
+            .steps_on(&key)
+            .any(|(item, step)| step.task == Task::Probe && item.progress != Progress::Done);
     if is_early {
         return None;
     }
@@ -72,16 +72,14 @@ pub(super) fn arrival_probes(
     source: StatusSource<'_>,
     catalogue: &Catalogue,
 ) -> Vec<Order> {
-    let busy: BTreeSet<&String> =
-        transition.plan.steps.iter().filter_map(|step| step.resource.as_ref()).collect();
     // A member that is to be fenced is not probed, and may be a source.
-    let is_fencing: bool = transition.plan.steps.iter().any(|step| step.task == Task::Fence);
-    let mut load = Load::of(source, &[], catalogue);
+    let is_fencing: bool = transition.has_node_step(Task::Fence);
+    let mut load = Load::of(source, [], catalogue);
     let mut probes: Vec<Order> = Vec::new();
     for (slot, key) in settled_arrivals(source, catalogue) {
         let is_due: bool = !is_fencing
-            && !busy.contains(&key.resource)
-            && !load.is_full(slot, false)
+            && transition.steps_of(Some(&key.resource)).next().is_none()
+            && load.has_room(slot, ActionClass::Other)
             && probes.len() < ORDERS_MAX;
         if is_due
             && let Some(probe) = extra_probe(transition, source, (slot, key), Task::Start, catalogue)

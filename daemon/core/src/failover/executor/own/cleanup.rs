@@ -38,7 +38,7 @@ fn is_lost_address(record: &Record) -> bool {
 impl Own {
     /// Each with the definition that it was started with.
     pub(in crate::failover::executor) fn lost_addresses(&self) -> impl Iterator<Item = (&Key, &Resource)> {
-        let lost = self.records.iter().filter(|(_, record)| is_lost_address(record));
+        let lost = self.records.unusual().filter(|(_, record)| is_lost_address(record));
         lost.filter_map(|(key, _)| Some((key, &**self.definitions.get(key)?)))
     }
 
@@ -88,10 +88,8 @@ impl Own {
                 && !record.is_active()
                 && before.is_some_and(|it| it.digest(&key.resource) != catalogue.digest(&key.resource))
         };
-        let gone = self
-            .records
-            .iter_mut()
-            .filter(|(key, record)| is_gone(key, record, catalogue) || is_changed(key, record));
+        let gone =
+            self.records.select_mut(|key, record| is_gone(key, record, catalogue) || is_changed(key, record));
         gone.map(|(key, record)| {
             record.clean();
             Update { key: key.clone(), record: record.clone(), ended: None, reason: String::new() }

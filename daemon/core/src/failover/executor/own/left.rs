@@ -73,7 +73,7 @@ impl Own {
     /// What was left without a definition is known by what is configured now, and what nobody is going to probe is believed. The news.
     pub(in crate::failover::executor) fn adopt(&mut self, catalogue: &Catalogue) -> Vec<Update> {
         let mut news = Vec::new();
-        for (key, record) in self.records.iter_mut().filter(|(_, record)| record.is_active()) {
+        for (key, record) in self.records.select_mut(|_, record| record.is_active()) {
             let Some(resource) = catalogue.resource(&key.resource) else { continue };
             let is_sought = self.traits.searched == 0 && catalogue.is_probed(key);
             if !self.definitions.contains_key(key) {

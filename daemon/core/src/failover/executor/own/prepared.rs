@@ -49,10 +49,7 @@ impl Own {
         self.looks.retain(|_, of| of != key);
         self.acts.insert(*id, (key.clone(), Task::Start));
         let record = self.records.entry(key.clone()).or_default();
-        record.hard_error = record.hard_error.filter(|_| record.definition.may_be(start.definition));
-        (record.definition, record.is_unleased) = (start.definition, false);
-        record.addresses = resource.address().into_iter().collect();
-        record.begin(Task::Start);
+        record.begin_prepared(start.definition, resource.address());
         record.hold(self.quorate && !self.is_frozen);
     }
 }

@@ -84,7 +84,7 @@ impl Own {
     }
 
     fn mark(&mut self, cause_of: impl Fn(&Key, &mut Record) -> Option<Staleness>) -> Vec<Update> {
-        let marked = self.records.iter_mut().filter_map(|(key, record)| {
+        let marked = self.records.select_mut(|_, _| true).filter_map(|(key, record)| {
             let before = (record.stale, record.definition);
             let cause = Some(cause_of(key, record)?);
             self.reprobes.entry(key.clone()).and_modify(|it| it.again = it.again.max(cause));

@@ -80,11 +80,15 @@ impl Book {
                     }
                 }
                 Fact::Record(slot, key, record) => {
-                    self.nodes.entry(slot).and_modify(|node| drop(node.records.insert(key, record)));
+                    self.nodes.entry(slot).and_modify(|node| node.records.insert(key, record));
                 }
                 Fact::Locks(view, locks) => self.locks = (view, locks),
                 Fact::Losses(slot, losses) => self.hear_losses(slot, losses),
-                Fact::Sender { .. } | Fact::Fencing(_) | Fact::Absence(..) | Fact::Watchdog(..) => {}
+                Fact::Sender { .. }
+                | Fact::Fencing(_)
+                | Fact::Absence(..)
+                | Fact::Watchdog(..)
+                | Fact::Pages(_) => {}
             }
         }
         slots

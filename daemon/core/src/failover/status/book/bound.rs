@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::{Book, Node};
-use crate::failover::message::Standing;
+use crate::failover::message::{Records, Standing};
 use crate::mutation::Mutation;
 
 /// In the place of the digest of what was looked for on a node.
@@ -35,8 +35,11 @@ impl Book {
             self.calls.forget();
         }
         let reported: usize = self.reports.values().map(|report| entries(&report.nodes)).sum();
-        if self.forgotten.reports || reported > entries_max {
+        if self.forgotten.reports
+            || self.short.left_out().saturating_add(reported as u64) > entries_max as u64
+        {
             self.forgotten.reports = true;
+            self.short.forget_received();
             self.reports.values_mut().flat_map(|report| report.nodes.values_mut()).for_each(Node::forget);
         }
     }
@@ -71,7 +74,9 @@ impl Node {
     }
 
     fn forget(&mut self) {
-        self.records.clear();
+        if !self.records.is_empty() {
+            self.records = Records::default();
+        }
         self.standing.traits.attributes.clear();
     }
 }

@@ -61,7 +61,7 @@ impl RoutineUpdate {
 /// Marks the members' records at once, because the cleanup that follows may allow a start.
 pub(crate) fn mark_refreshed(book: &mut Book, members: u64, refresh: &Refresh) {
     for (slot, node) in book.nodes.iter_mut().filter(|(slot, _)| members >> **slot & 1 == 1) {
-        for (_, record) in node.records.iter_mut().filter(|(key, _)| refresh.covers(*slot, key)) {
+        for (_, record) in node.records.select_mut(|key, _| refresh.covers(*slot, key)) {
             record.stale = Some(Staleness::Refresh);
         }
     }

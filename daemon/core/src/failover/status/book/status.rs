@@ -6,7 +6,7 @@ use ringbeat_policy::desired::{Action, Failures, Fence, Health, Moment, Role, Va
 use ringbeat_policy::status::{Changed, Instance, NodeState, NodeStatus, Status};
 
 use super::stale::needs_probe;
-use super::{Book, Node};
+use super::{Book, Node, Scope};
 use crate::failover::catalogue::{Catalogue, is_past};
 use crate::failover::interface::Peer;
 use crate::failover::message::{Definition, Key, Record, Version, is_missed};
@@ -17,6 +17,7 @@ impl Book {
     pub(in crate::failover::status) fn status(
         &self,
         catalogue: &Catalogue,
+        scope: Scope<'_>,
         peers: &BTreeMap<u8, Peer>,
         now: Moment,
         quorate: bool,
@@ -40,22 +41,23 @@ impl Book {
             let traits = &node.standing.traits;
             // What an agent would not look for may be there: another definition is another question.
             let is_open = |key: &Key, record: &Record| {
-                let is_other = record.definition != catalogue.digest(&key.resource);
                 record.is_refused
                     && !record.is_active()
-                    && is_other
+                    && record.definition != catalogue.digest(&key.resource)
                     && catalogue.resource(&key.resource).is_some()
             };
             // A new resource may be a removed one under another name, and no lease ends that.
-            let has_unleased_orphan: bool = node.records.iter().any(|(key, record)| {
-                record.is_active() && record.is_unleased && catalogue.resource(&key.resource).is_none()
-            });
+            let has_unleased_orphan = || {
+                node.records.iter().any(|(key, record)| {
+                    record.is_active() && record.is_unleased && catalogue.resource(&key.resource).is_none()
+                })
+            };
             // A node that shuts down is probed first. What it leaves running makes nothing else on it unknown.
             let has_left_probed: bool = state == NodeState::Unclean
                 && traits.is_released
                 && traits.searched != 0
                 && !node.is_blank()
-                && !has_unleased_orphan
+                && !has_unleased_orphan()
                 && self.mutation != Mutation::LeaverUnknown;
             let is_stale = |key: &Key, it: &Record| {
                 needs_probe((&peer.name, node), key, it, catalogue)
@@ -79,7 +81,7 @@ impl Book {
                 state: if unleased.is_some() { NodeState::Unclean } else { state },
                 // Who fences itself is about to be reset, whatever has become of the reason.
                 standby: self.fencing.get(slot) == Some(slot)
-                    || node.records.iter().any(|(key, record)| catalogue.is_standby(key, record, now)),
+                    || node.records.unusual().any(|(key, record)| catalogue.is_standby(key, record, now)),
                 flapping: self.losses.get(slot).is_some_and(|losses| {
                     let threshold = cluster.node_failure_threshold;
                     let is_over = is_past(losses.last, cluster.node_failure_timeout_ms, now);
@@ -92,14 +94,14 @@ impl Book {
                 released: traits.is_released && state == NodeState::Unclean && !node.is_doubtful(),
                 left_blocked: traits.is_leaving
                     && state == NodeState::Unclean
-                    && node.records.values().any(has_failed_stop),
+                    && node.records.unusual().any(|(_, record)| has_failed_stop(record)),
                 lost_tie: false,
                 unreachable_ms: None,
                 may_rejoin: false,
                 rejoin_ms: None,
                 fence_turn: None,
                 probed: (is_searched || has_left_probed)
-                    && !node.records.iter().any(|(key, record)| is_unknown(key, record)),
+                    && !node.records.unusual().any(|(key, record)| is_unknown(key, record)),
                 silent: traits.is_silent && state == NodeState::Online,
                 notes: catalogue.desired.notes.nodes.get(&peer.name).map(values).unwrap_or_default(),
                 attributes: values(&traits.attributes),
@@ -134,7 +136,7 @@ impl Book {
                     (it.in_flight == Some(Action::Monitor) || is_new && !it.is_active())
                         && !is_unverified(key, it)
                 };
-                let shown = node.shown(catalogue);
+                let shown = node.shown(catalogue, scope);
                 let sought =
                     shown.iter().copied().filter(|(key, it)| is_sought(key, it) && !is_open(key, it));
                 let failed = sought
@@ -190,11 +192,16 @@ impl Book {
 
     /// The members of the view have more than half of all votes: only then is there a lease.
     pub(in crate::failover::status) fn has_majority(&self) -> bool {
+        self.is_majority(self.view.members)
+    }
+
+    /// Whether these nodes have more than half of all votes.
+    pub(crate) fn is_majority(&self, members: u64) -> bool {
         let votes = |slots: u64| -> u64 {
             let found = self.votes.iter().filter(|(slot, _)| slots >> **slot & 1 != 0);
             found.map(|(_, votes)| u64::from(*votes)).sum()
         };
-        2 * votes(self.view.members) > votes(u64::MAX)
+        2 * votes(members) > votes(u64::MAX)
     }
 
     fn state(&self, slot: u8, node: &Node) -> NodeState {

@@ -4,7 +4,7 @@
 //! the order that constraints ask for, or its lost node is fenced; then the next plan is shown the next one. Nothing of that resource
 //! starts while one is left, on a member or on a node that is being fenced.
 
-use super::{Book, Node};
+use super::{Book, Node, Scope};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::message::{Key, Record};
 
@@ -23,11 +23,17 @@ impl Node {
     }
 
     /// The records that the policy is shown.
-    pub(super) fn shown(&self, catalogue: &Catalogue) -> Vec<(&Key, &Record)> {
-        let has_strays = self.has_strays(catalogue);
-        let is_shown =
-            |key: &Key| *key == self.own_key(catalogue.key(&key.resource, key.copy.or(Some(0))), catalogue);
-        self.records.iter().filter(|(key, _)| !has_strays || is_shown(key)).collect()
+    pub(super) fn shown(&self, catalogue: &Catalogue, scope: Scope<'_>) -> Vec<(&Key, &Record)> {
+        let mut records: Vec<(&Key, &Record)> = match scope {
+            Scope::All => self.records.iter().collect(),
+            Scope::Only(resources) => resources.iter().flat_map(|name| self.records.of(name)).collect(),
+        };
+        if records.iter().any(|(key, _)| catalogue.is_stray(key)) {
+            records.retain(|(key, _)| {
+                **key == self.own_key(catalogue.key(&key.resource, key.copy.or(Some(0))), catalogue)
+            });
+        }
+        records
     }
 
     /// The first one of a resource that may run here.
@@ -37,9 +43,7 @@ impl Node {
 
     /// The keys under which a resource may run here.
     fn active<'n>(&'n self, resource: &str) -> impl Iterator<Item = &'n Key> {
-        let from = Key { resource: resource.to_string(), copy: None };
-        let copies = self.records.range(from..).take_while(move |(key, _)| key.resource == resource);
-        copies.filter(|(_, record)| record.is_active()).map(|(key, _)| key)
+        self.records.of(resource).filter(|(_, record)| record.is_active()).map(|(key, _)| key)
     }
 }
 
@@ -51,14 +55,5 @@ impl Book {
         catalogue: &Catalogue,
     ) -> impl Iterator<Item = u8> {
         self.nodes.iter().filter(|(_, node)| node.stray(resource, catalogue).is_some()).map(|(slot, _)| *slot)
-    }
-
-    /// Another member runs this resource with numbers and this one without, or the other way round. Whoever was away may not know yet
-    /// which of the two is wanted.
-    pub(in crate::failover) fn has_other_shape(&self, own: u8, key: &Key) -> bool {
-        let mut others = self.nodes.iter().filter(|(slot, _)| **slot != own && self.view.has(**slot));
-        others.any(|(_, node)| {
-            node.active(&key.resource).any(|other| other.copy.is_some() != key.copy.is_some())
-        })
     }
 }
