@@ -5,13 +5,122 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 
-use ringbeat_policy::desired::{Action, Desired, Kind, Meta, Role, Value};
+use ringbeat_core::failover::{ChangeMark, Failover, StatusUpdate};
+use ringbeat_core::node::controller::NodeNames;
+use ringbeat_policy::desired::{Action, Desired, Kind, Meta, Resource, Role, Value};
 use ringbeat_policy::status::{Instance, NodeState, NodeStatus};
 use ringbeat_policy::{Status, utilization};
 
-/// The text for the agents of this node. Writing to a text does not fail.
-pub fn known(own: u8, names: &BTreeMap<u8, String>, desired: &Desired, status: &Status) -> String {
+/// Debug builds compare each update with a new text, up to so many resources.
+const CHECKED_RESOURCES_MAX: usize = 64;
+const MONITOR_END: &str =
+    "mon   </resources>\nmon   <status code=\"0\" message=\"OK\"/>\nmon </pacemaker-result>\n";
+
+/// The text for the agents of this node. Each action of an agent needs it, so only the lines of changed resources are made again.
+pub struct KnownText {
+    /// What the text was made from.
+    desired: Arc<Desired>,
+    nodes: Vec<NodeStatus>,
+    mark: ChangeMark,
+    /// The places of the resources in `desired`, by name.
+    numbers: BTreeMap<String, usize>,
+    /// The lines before those of the instances, in each of the two parts.
+    head: String,
+    monitor_head: String,
+    /// For each of `nodes`, by resource.
+    lines: Vec<BTreeMap<String, InstanceLines>>,
+}
+
+/// The active instances of one resource on one node.
+#[derive(Default)]
+struct InstanceLines {
+    plain: String,
+    monitor: String,
+}
+
+impl KnownText {
+    /// Brings `known` up to date, and returns its text. None as long as the machine has no status.
+    pub fn update(
+        known: &mut Option<Self>,
+        machine: &Failover,
+        (nodes, desired): (&NodeNames, &Arc<Desired>),
+        now_ns: u64,
+    ) -> Option<String> {
+        let mark: Option<ChangeMark> =
+            known.as_ref().filter(|known| Arc::ptr_eq(&known.desired, desired)).map(|known| known.mark);
+        let mut update: StatusUpdate = machine.agent_status_since(mark, now_ns)?;
+        if let (Some(known), Some(resources)) = (known.as_mut(), &update.resources) {
+            if known.has_nodes(&update.status.nodes) {
+                for lines in &mut known.lines {
+                    resources.iter().for_each(|name| drop(lines.remove(name)));
+                }
+                known.add_instances(&nodes.names, &update.status);
+                known.mark = update.mark;
+                let text: String = known.text();
+                if cfg!(debug_assertions) && desired.resources.len() <= CHECKED_RESOURCES_MAX {
+                    assert_eq!(
+                        Some(&text),
+                        Self::update(&mut None, machine, (nodes, desired), now_ns).as_ref()
+                    );
+                }
+                return Some(text);
+            }
+            update = machine.agent_status_since(None, now_ns)?;
+        }
+        Some(known.insert(Self::new(nodes, desired, &update.status, update.mark)).text())
+    }
+
+    fn new(nodes: &NodeNames, desired: &Arc<Desired>, status: &Status, mark: ChangeMark) -> Self {
+        let mut known = Self {
+            desired: Arc::clone(desired),
+            nodes: status.nodes.clone(),
+            mark,
+            numbers: desired.resources.iter().map(|resource| resource.name.clone()).zip(0..).collect(),
+            head: head(nodes.own, &nodes.names, desired, status),
+            monitor_head: monitor_head(&nodes.names, desired, status),
+            lines: status.nodes.iter().map(|_| BTreeMap::new()).collect(),
+        };
+        known.add_instances(&nodes.names, status);
+        known
+    }
+
+    /// Whether the nodes differ at most in how long they have been unreachable.
+    fn has_nodes(&self, nodes: &[NodeStatus]) -> bool {
+        let timeless =
+            |node: &NodeStatus| NodeStatus { unreachable_ms: node.unreachable_ms.map(|_| 0), ..node.clone() };
+        self.nodes.iter().map(timeless).eq(nodes.iter().map(timeless))
+    }
+
+    fn add_instances(&mut self, names: &BTreeMap<u8, String>, status: &Status) {
+        let ids: BTreeMap<&str, u32> =
+            nodes(names, status).map(|(slot, node)| (&*node.name, slot + 1)).collect();
+        for instance in status.instances.iter().filter(|instance| instance.role.is_active()) {
+            let Some(place) = self.nodes.iter().position(|node| node.name == instance.node) else { continue };
+            let lines: &mut InstanceLines = self.lines[place].entry(instance.resource.clone()).or_default();
+            let _ =
+                writeln!(lines.plain, "active {} {} {}", instance.resource, instance.node, role(instance));
+            let configured =
+                self.numbers.get(&instance.resource).map(|number| &self.desired.resources[*number]);
+            let id: u32 = ids.get(instance.node.as_str()).copied().unwrap_or_default();
+            monitor_instance(&mut lines.monitor, instance, configured, id);
+        }
+    }
+
+    fn text(&self) -> String {
+        let lines = || self.lines.iter().flat_map(BTreeMap::values);
+        let mut parts: Vec<&str> = vec![&self.head];
+        parts.extend(lines().map(|lines| lines.plain.as_str()));
+        parts.push(&self.monitor_head);
+        parts.extend(lines().map(|lines| lines.monitor.as_str()));
+        parts.push(MONITOR_END);
+        parts.concat()
+    }
+}
+
+/// The nodes, their attributes and the configuration. Writing to a text does not fail.
+fn head(own: u8, names: &BTreeMap<u8, String>, desired: &Desired, status: &Status) -> String {
     let mut text = format!("quorate {}\n", u8::from(status.quorate));
     if let Some(own) = names.get(&own) {
         let _ = writeln!(text, "own {own}");
@@ -36,10 +145,6 @@ pub fn known(own: u8, names: &BTreeMap<u8, String>, desired: &Desired, status: &
     }
     resources(&mut text, desired);
     amounts(&mut text, &utilization::effective(desired, status));
-    for instance in status.instances.iter().filter(|instance| instance.role.is_active()) {
-        let _ = writeln!(text, "active {} {} {}", instance.resource, instance.node, role(instance));
-    }
-    monitor(&mut text, names, desired, status);
     text
 }
 
@@ -121,13 +226,12 @@ fn options(text: &mut String, of: &str, properties: toml::Table) {
 }
 
 /// What agents look for in the output of `crm_mon`, one tag on a line: they search it with `grep`.
-fn monitor(text: &mut String, names: &BTreeMap<u8, String>, desired: &Desired, status: &Status) {
+fn monitor_head(names: &BTreeMap<u8, String>, desired: &Desired, status: &Status) -> String {
+    let mut text = String::new();
     let _ =
         writeln!(text, "mon <pacemaker-result api-version=\"2.25\" request=\"crm_mon -1 --output-as=xml\">");
     let _ = writeln!(text, "mon   <nodes>");
-    let mut numbers = BTreeMap::new();
     for (slot, node) in nodes(names, status) {
-        numbers.insert(node.name.as_str(), slot + 1);
         let settings = desired.nodes.iter().find(|settings| settings.name == node.name);
         let _ = writeln!(
             text,
@@ -143,31 +247,27 @@ fn monitor(text: &mut String, names: &BTreeMap<u8, String>, desired: &Desired, s
         );
     }
     let _ = writeln!(text, "mon   </nodes>\nmon   <resources>");
-    for instance in status.instances.iter().filter(|instance| instance.role.is_active()) {
-        let configured = desired.resources.iter().find(|resource| resource.name == instance.resource);
-        let agent = configured.and_then(|resource| Some((resource.kind?, resource.agent.as_deref()?)));
-        let agent = agent.map_or_else(String::new, |(kind, agent)| match kind {
-            Kind::Ocf => format!("ocf:{agent}"),
-            Kind::Lsb => format!("lsb:{agent}"),
-            _ => format!("systemd:{agent}"),
-        });
-        let _ = writeln!(
-            text,
-            "mon     <resource id=\"{}\" resource_agent=\"{}\" role=\"{}\" active=\"true\" orphaned=\"{}\" \
-             blocked=\"false\" managed=\"true\" failed=\"{}\" failure_ignored=\"false\" nodes_running_on=\"1\">\n\
-             mon       <node name=\"{}\" id=\"{}\" cached=\"true\"/>\nmon     </resource>",
-            escaped(&instance.resource),
-            escaped(&agent),
-            role(instance),
-            configured.is_none(),
-            instance.failed.is_some(),
-            escaped(&instance.node),
-            numbers.get(instance.node.as_str()).copied().unwrap_or_default(),
-        );
-    }
+    text
+}
+
+fn monitor_instance(text: &mut String, instance: &Instance, configured: Option<&Resource>, node_id: u32) {
+    let agent = configured.and_then(|resource| Some((resource.kind?, resource.agent.as_deref()?)));
+    let agent = agent.map_or_else(String::new, |(kind, agent)| match kind {
+        Kind::Ocf => format!("ocf:{agent}"),
+        Kind::Lsb => format!("lsb:{agent}"),
+        _ => format!("systemd:{agent}"),
+    });
     let _ = writeln!(
         text,
-        "mon   </resources>\nmon   <status code=\"0\" message=\"OK\"/>\nmon </pacemaker-result>"
+        "mon     <resource id=\"{}\" resource_agent=\"{}\" role=\"{}\" active=\"true\" orphaned=\"{}\" \
+         blocked=\"false\" managed=\"true\" failed=\"{}\" failure_ignored=\"false\" nodes_running_on=\"1\">\n\
+         mon       <node name=\"{}\" id=\"{node_id}\" cached=\"true\"/>\nmon     </resource>",
+        escaped(&instance.resource),
+        escaped(&agent),
+        role(instance),
+        configured.is_none(),
+        instance.failed.is_some(),
+        escaped(&instance.node),
     );
 }
 
@@ -206,7 +306,8 @@ mod tests {
         .expect("a status");
         // The third one is a witness.
         let names = [(0, "n1"), (1, "n2"), (2, "n3")].map(|(slot, name)| (slot, name.to_owned())).into();
-        let text = known(0, &names, &desired, &status);
+        let nodes = NodeNames { own: 0, names };
+        let text = KnownText::new(&nodes, &Arc::new(desired), &status, ChangeMark::default()).text();
         let lines: Vec<&str> = text.lines().collect();
         let place = |wanted: &str| lines.iter().position(|line| line.starts_with(wanted));
         for wanted in [

@@ -13,7 +13,7 @@ use ringbeat_core::failover::{Act, Key, Version};
 use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::controller::{AttributeRefusal, Controller};
 use ringbeat_core::node::restart::LeftResource;
-use ringbeat_failover_node::known::known;
+use ringbeat_failover_node::known::KnownText;
 use ringbeat_failover_node::orders::care_of;
 use ringbeat_policy::desired::{Desired, Kind, Resource, Value};
 use ringbeat_policy::plan::Task;
@@ -41,6 +41,7 @@ pub(super) struct ActionRunner {
     outdated_ns: Option<u64>,
     /// The view and the configuration of that status.
     informed: Option<(View, Option<Version>)>,
+    known: Option<KnownText>,
     slice_gate: Option<Arc<dyn SliceGate>>,
     /// The `[agent_environment]` that the agents have.
     environment: BTreeMap<String, Value>,
@@ -78,6 +79,7 @@ impl ActionRunner {
             freezer: homes.freezer,
             outdated_ns: None,
             informed: None,
+            known: None,
             environment: BTreeMap::new(),
         })
     }
@@ -198,9 +200,14 @@ impl ActionRunner {
         };
         if self.outdated_ns.take().is_some()
             && let Some(desired) = controller.desired().filter(|it| has_agents(it) || self.informed.is_some())
-            && let Some(status) = controller.machine().agent_status(boot_ns())
+            && let Some(text) = KnownText::update(
+                &mut self.known,
+                controller.machine(),
+                (controller.nodes(), desired),
+                boot_ns(),
+            )
         {
-            self.agents.inform(known(controller.nodes().own, &controller.nodes().names, desired, &status));
+            self.agents.inform(text);
             // The stop of the last agent still learns that its resource was removed.
             self.informed = has_agents(&desired).then(|| (controller.view(), controller.version()));
         }
