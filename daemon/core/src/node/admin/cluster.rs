@@ -114,6 +114,8 @@ pub struct AdminMachine {
     pub(crate) crashed_drill: Option<u64>,
     clocks: BTreeMap<(u64, OperationPhase), PhaseClock>,
     check_at_ns: Option<u64>,
+    /// The coordinator had steps to carry out at the last tick.
+    had_steps: bool,
     start_id: Option<u64>,
     refresh_id: Option<u64>,
     recovery: Option<RunningRecovery>,
@@ -503,7 +505,13 @@ impl AdminMachine {
         self.clocks = due.iter().map(|it| clock((it.id, it.phase))).collect();
         let pauses =
             self.clocks.values().map(|it| ((now_ns - it.since_ns) / 8).clamp(CHECK_NS.0, CHECK_NS.1));
-        let is_time = self.check_at_ns.take_if(|at_ns| *at_ns <= now_ns).is_some();
+        // The end of a plan usually ends a phase, so that is not left to the timer. A drill keeps its own pace.
+        let has_steps: bool = facts.machine.plan().is_some_and(|plan| !plan.is_idle());
+        let has_plan_ended: bool = std::mem::replace(&mut self.had_steps, has_steps)
+            && !has_steps
+            && !due.iter().any(StoredOperation::is_drill)
+            && self.overlaying().map(overlay_id).eq(self.overlaid.iter().copied());
+        let is_time = self.check_at_ns.take_if(|at_ns| *at_ns <= now_ns).is_some() || has_plan_ended;
         self.check_at_ns =
             pauses.min().map(|pause_ns| (now_ns + pause_ns).min(self.check_at_ns.unwrap_or(u64::MAX)));
         let status = (is_time && !due.is_empty()).then(|| facts.machine.status(now_ns)).flatten();
