@@ -19,6 +19,9 @@ pub struct Difference {
 
 /// What is new, gone or another, in the order of the places. Passwords are hidden.
 pub fn differences(before: &str, after: &str) -> Vec<Difference> {
+    if before == after {
+        return Vec::new();
+    }
     let (before, after) = (values(before), values(after));
     let places: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let differ = places.into_iter().filter(|place| before.get(*place) != after.get(*place));

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use ringbeat_admin::canonical::canonicalize;
+use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
 use ringbeat_admin::difference::{Difference, differences};
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::edits::Ground;
@@ -18,6 +18,7 @@ use ringbeat_admin::replacement;
 use ringbeat_admin::replicas::last_replica_warnings;
 use ringbeat_admin::span::Span;
 use ringbeat_admin::stored;
+use ringbeat_admin::validate::check_change;
 use ringbeat_admin::view::ClusterView;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
 use ringbeat_cluster::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
@@ -199,9 +200,12 @@ impl Change<'_> {
         let (before, version) = current(self.cluster.socket)?;
         let desired = parse_stored(&before)?;
         let mut draft = Draft::parse(&before).map_err(invalid(STORED))?;
-        edit(&mut draft, &Ground { desired, now: now() })?;
-        let after = canonicalize(&draft.text()).map_err(invalid(NAME))?.text.into_owned();
-        match self.propose((&before, version.as_deref()), &after, false) {
+        let ground = Ground { desired, now: now() };
+        edit(&mut draft, &ground)?;
+        let edited = draft.text();
+        let CanonicalConfig { text: after, desired } = canonicalize(&edited).map_err(invalid(NAME))?;
+        check_change(&desired, &before, &self.cluster.nodes()?).map_err(invalid(NAME))?;
+        match self.propose((&before, version.as_deref()), &after, (ground.desired, desired), false) {
             Err(Failure::Client(ClientError::Refused(reply)))
                 if reply.code == code::WRONG_STATE && !is_last =>
             {
@@ -226,7 +230,11 @@ impl Change<'_> {
     pub(crate) fn replace_version(&self, base: (&str, Option<&str>), text: &str) -> Result<Applied, Failure> {
         let kept = replacement::keep_state(base.0, text).map_err(invalid(NAME))?;
         let after: &str = kept.as_deref().unwrap_or(text);
-        let proposed = self.propose(base, after, true).or_else(|failure| {
+        let desired = parse_edited(after, "", NAME, &self.cluster.nodes()?)?;
+        // What was there may be of another build, or have no form at all.
+        let former =
+            if base.0 == after { desired.clone() } else { stored::parse(base.0).unwrap_or_default() };
+        let proposed = self.propose(base, after, (former, desired), true).or_else(|failure| {
             // Configuration management applies the same file on all nodes at once.
             match self.cluster.client().map(|mut client| client.state(None)) {
                 Ok(Ok(now))
@@ -266,15 +274,15 @@ impl Change<'_> {
         quorum.nodes.into_iter().find(|node| is_pair && !node.member).map(|node| node.name)
     }
 
-    /// `is_whole`: it is a state of its own, and not an edit.
+    /// `former` and `desired` are the two texts, parsed. `is_whole`: it is a state of its own, and not an edit.
     fn propose(
         &self,
         (before, version): (&str, Option<&str>),
         after: &str,
+        (former, desired): (Desired, Desired),
         is_whole: bool,
     ) -> Result<Applied, Failure> {
         let Manner { check, force, .. } = *self.manner;
-        let desired = parse_edited(after, if is_whole { "" } else { before }, NAME, &self.cluster.nodes()?)?;
         if before == after && !(check && is_whole) {
             return Ok(Applied::new(None, (before, after), None));
         }
@@ -286,8 +294,6 @@ impl Change<'_> {
             // A witness could not wait for the result, so refuse before anything is changed.
             return Err(Failure::NotKnownYet { standing: report.standing });
         }
-        // What was there may be of another build, or have no form at all.
-        let former = stored::parse(before).unwrap_or_default();
         let mut planned = desired.clone();
         let status = if before == after { None } else { self.status_after(&former, &mut planned)? };
         let mut applied = Applied::new(None, (before, after), None);
