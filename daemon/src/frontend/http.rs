@@ -119,7 +119,7 @@ async fn scrape(State(snapshots): State<SnapshotReader>) -> Response {
 
 /// 200 while the main loop and the failover thread answer.
 async fn health(State(snapshots): State<SnapshotReader>) -> Response {
-    snapshots.current().await.map_or_else(failed, |_| "ok\n".into_response())
+    snapshots.current_state().await.map_or_else(failed, |_| "ok\n".into_response())
 }
 
 /// 200 while a resource serves on this node, in that role.
@@ -129,7 +129,7 @@ async fn is_here(
     name: String,
     role: WantedRole,
 ) -> Response {
-    let published = match snapshots.current().await {
+    let published = match snapshots.current_state().await {
         Ok(published) => published,
         Err(error) => return failed(error),
     };
@@ -145,7 +145,7 @@ async fn is_here(
 
 /// 200 while this node is a working member of a quorate view.
 async fn readiness(State(snapshots): State<SnapshotReader>) -> Response {
-    snapshots.current().await.map_or_else(failed, |published| {
+    snapshots.current_state().await.map_or_else(failed, |published| {
         let snapshot = &published.snapshot;
         let status = &snapshot.status;
         if !status.quorate {

@@ -52,6 +52,8 @@ pub struct PublishedSnapshot {
     pub revision: u64,
     /// Counts all snapshots.
     serial: u64,
+    /// Its forecasts are those from before the last change.
+    has_old_forecasts: bool,
     line: OnceLock<Vec<u8>>,
     metrics: OnceLock<Bytes>,
 }
@@ -65,6 +67,7 @@ impl PublishedSnapshot {
             snapshot: Arc::new(snapshot),
             revision,
             serial,
+            has_old_forecasts: false,
             line: OnceLock::new(),
             metrics: OnceLock::new(),
         }
@@ -101,6 +104,8 @@ type Answer = Result<Arc<PublishedSnapshot>, ErrorReply>;
 struct Waiter {
     /// The serial of a snapshot that the client already has.
     after: Option<u64>,
+    /// Forecasts take longer than all the rest, so a screen or a load balancer gets a change before them.
+    needs_forecasts: bool,
     reply: oneshot::Sender<Answer>,
 }
 
@@ -114,7 +119,15 @@ impl SnapshotReader {
     /// # Errors
     /// The main loop or the failover thread does not answer.
     pub async fn current(&self) -> Answer {
-        self.wait(None).await
+        self.wait(None, true).await
+    }
+
+    /// The same for a client that reads neither `readiness` nor the problems, which may be older.
+    ///
+    /// # Errors
+    /// The main loop or the failover thread does not answer.
+    pub async fn current_state(&self) -> Answer {
+        self.wait(None, false).await
     }
 
     /// The snapshot after `previous`. It is taken after the next change, or when `previous` has expired.
@@ -122,13 +135,13 @@ impl SnapshotReader {
     /// # Errors
     /// The main loop or the failover thread does not answer.
     pub async fn next(&self, previous: &PublishedSnapshot) -> Answer {
-        self.wait(Some(previous.serial)).await
+        self.wait(Some(previous.serial), false).await
     }
 
-    async fn wait(&self, after: Option<u64>) -> Answer {
+    async fn wait(&self, after: Option<u64>, needs_forecasts: bool) -> Answer {
         let (reply, answered) = oneshot::channel();
         // A failed send drops `reply`, which is reported below.
-        let _ = self.0.send(Waiter { after, reply }).await;
+        let _ = self.0.send(Waiter { after, needs_forecasts, reply }).await;
         answered.await.unwrap_or_else(|_| Err(ErrorReply::new(code::INTERNAL, "the daemon is stopping")))
     }
 }
@@ -221,13 +234,15 @@ impl SnapshotPublisher {
                     self.count_events();
                     waiters.retain(|waiter| !waiter.reply.is_closed());
                     if !waiters.is_empty() && due <= Instant::now() {
+                        self.readiness.may_defer = !waiters.iter().any(|waiter| waiter.needs_forecasts);
                         let answer = self.take(sample()).await;
                         waiters.drain(..).for_each(|waiter| drop(waiter.reply.send(answer.clone())));
                     }
                 }
                 waiter = queue.recv() => {
                     let Some(waiter) = waiter else { return };
-                    if self.state.now().committed.map(|entry| entry.version) != self.version {
+                    let lacks_forecasts = waiter.needs_forecasts && self.last.as_ref().is_some_and(|last| last.has_old_forecasts);
+                    if lacks_forecasts || self.state.now().committed.map(|entry| entry.version) != self.version {
                         self.expires = self.expires.min(Instant::now());
                     }
                     // A follower that has missed a snapshot gets it even if it has expired.
@@ -326,11 +341,16 @@ impl SnapshotPublisher {
                 facts,
             };
             let snapshot = snapshot::build(inputs, &mut readiness);
-            (PublishedSnapshot::after(last.as_deref(), snapshot), unconfirmed, readiness)
+            let has_old_forecasts: bool = !snapshot.readiness.is_empty() && readiness.has_deferred();
+            let published = PublishedSnapshot {
+                has_old_forecasts,
+                ..PublishedSnapshot::after(last.as_deref(), snapshot)
+            };
+            (published, unconfirmed, readiness)
         });
         let (published, unconfirmed, readiness) =
             built.await.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?;
-        if reuse::is_at_rest(&published.snapshot) && !readiness.is_behind() {
+        if reuse::is_at_rest(&published.snapshot) && !readiness.is_behind() && !published.has_old_forecasts {
             let until = began + (began.elapsed() * REBUILD_FACTOR).min(REBUILD_MAX);
             self.basis = Some(Basis { node: node_basis, revision, until });
         }

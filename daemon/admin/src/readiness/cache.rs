@@ -12,6 +12,10 @@ use super::{Forecaster, MembershipFacts, StandbyFacts};
 
 /// One snapshot begins no further forecast after this time. The next one goes on with the oldest.
 const BUDGET: Duration = Duration::from_millis(300);
+/// Forecasts that have taken longer than this are worth deferring.
+const SLOW: Duration = Duration::from_millis(25);
+/// A cluster that keeps changing gets new forecasts after this time all the same.
+const DEFERRAL_MAX: Duration = Duration::from_secs(1);
 /// Rules and failures depend on the time.
 const AGE_MAX: Duration = Duration::from_secs(60);
 
@@ -21,6 +25,11 @@ pub struct ReadinessCache {
     inputs: (Desired, Status, StandbyFacts, MembershipFacts),
     changed: Option<Instant>,
     is_unlimited: bool,
+    /// The next update may leave the forecasts as they are, because its readers only want to see a change soon.
+    pub may_defer: bool,
+    /// How long the last forecasts took.
+    cost: Duration,
+    deferred_since: Option<Instant>,
     forecasts: BTreeMap<String, (Instant, LossForecast)>,
 }
 
@@ -28,6 +37,11 @@ impl ReadinessCache {
     /// One without a time budget, whose answers do not depend on the speed of the machine.
     pub fn unlimited() -> Self {
         Self { is_unlimited: true, ..Self::default() }
+    }
+
+    /// Whether the last update has left all forecasts as they were, although some were due.
+    pub const fn has_deferred(&self) -> bool {
+        self.deferred_since.is_some()
     }
 
     /// Whether the budget has left a forecast missing or out of date.
@@ -55,9 +69,19 @@ impl ReadinessCache {
         let mut due: Vec<_> = membership.losses.iter().map(|loss| (made(&loss.node), loss)).collect();
         due.retain(|(at, _)| *at < self.changed || at.is_none_or(|at| at.elapsed() > AGE_MAX));
         due.sort_by_key(|(at, _)| *at);
+        let is_deferred: bool = self.may_defer
+            && self.cost > SLOW
+            && !due.is_empty()
+            && self.deferred_since.get_or_insert(began).elapsed() < DEFERRAL_MAX;
+        if is_deferred {
+            due.clear();
+        } else {
+            self.deferred_since = None;
+        }
         let forecaster = LazyCell::new(|| Forecaster::new(desired, status, facts, membership));
         for (_, loss) in due {
             self.forecasts.insert(loss.node.clone(), (Instant::now(), forecaster.forecast(loss)));
+            self.cost = began.elapsed();
             if began.elapsed() > BUDGET && !self.is_unlimited {
                 break;
             }
