@@ -19,6 +19,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 const WINDOW: Duration = Duration::from_millis(150);
 const REST_FACTOR: f64 = 2.0;
 const WINDOWS_MAX: usize = 100;
+const SETTLE_SECONDS_MAX: usize = 10;
 /// A screen has drawn its first page by then.
 const SCREEN_START: Duration = Duration::from_millis(1500);
 
@@ -125,6 +126,14 @@ impl<'lab> Stopwatch<'lab> {
 
     /// Measures the rate at rest, which the later steps subtract.
     pub(super) fn rest(&mut self, step: &str) -> Result<()> {
+        // The rate falls for a while after a change, as the coordinator prepares its failovers.
+        let mut rate: f64 = f64::INFINITY;
+        for _ in 0..SETTLE_SECONDS_MAX {
+            let before: f64 = std::mem::replace(&mut rate, self.daemons_rate(Duration::from_secs(1))?);
+            if rate >= before {
+                break;
+            }
+        }
         self.rest_rate = self.daemons_rate(self.watch_time)?;
         self.record(Measurement {
             step: step.to_owned(),
