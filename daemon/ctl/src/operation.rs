@@ -13,10 +13,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::poll;
 use crate::wait::{ANSWER_TIMEOUT, ChangeWatch};
 
-const POLL: Duration = Duration::from_millis(100);
 /// For a change of the membership to end.
 const READY_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -33,12 +31,15 @@ pub(crate) trait OperationChannel {
 
     /// Repeats a request while the daemon is not ready for it.
     fn request(&mut self, action: &AdminAction) -> Result<OperationReport, Self::Error> {
-        poll::retry_while(
-            READY_TIMEOUT,
-            POLL,
-            || self.send(action),
-            |answer| matches!(answer, Ok(report) if report.cause == Some(OperationCause::NotReady)),
-        )
+        let socket = self.local_socket().map(Path::to_owned);
+        let mut watch = ChangeWatch::new(socket.as_deref(), READY_TIMEOUT);
+        loop {
+            let report = self.send(action)?;
+            if report.cause != Some(OperationCause::NotReady) || watch.remaining().is_zero() {
+                return Ok(report);
+            }
+            watch.await_change();
+        }
     }
 
     /// Waits until it has ended or needs a host step, or until the timeout. `show` gets each new reason to wait.
