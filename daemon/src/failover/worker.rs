@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ringbeat_admin::former_engine::TakeoverFiles;
 use ringbeat_admin::stored;
+use ringbeat_agents::Report;
 use ringbeat_cluster::limits::WITNESS_ENTRIES_MAX;
 use ringbeat_cluster::state::{Entry, History, Place};
 use ringbeat_control::{FailoverReport, NodeBuild};
@@ -199,6 +200,9 @@ impl Worker {
                 courtesy.look(boot_ns());
             }
             while let Some(report) = self.runner.agents.next() {
+                if let Report::Died { resource, .. } = &report {
+                    self.startups.note_exit(resource, boot_ns());
+                }
                 self.feed(NodeInput::Agent(report));
                 self.carry_out();
                 // An action that fails at once leads to the next, so this loop may not end soon either.
