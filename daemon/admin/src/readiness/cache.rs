@@ -89,3 +89,42 @@ impl ReadinessCache {
         membership.losses.iter().filter_map(|loss| Some(self.forecasts.get(&loss.node)?.1.clone())).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ringbeat_policy::scene::beginning;
+
+    use super::*;
+    use crate::readiness::QuorumAfterLoss;
+
+    /// Updates for a status that differs by `quorate`, and returns whether the forecast is out of date then.
+    fn is_behind_after(cache: &mut ReadinessCache, quorate: bool) -> bool {
+        let loss = QuorumAfterLoss {
+            node: "n1".to_owned(),
+            quorate: true,
+            majority: true,
+            partner: None,
+            breaks_tie: false,
+        };
+        let membership = MembershipFacts { losses: vec![loss], ..MembershipFacts::default() };
+        let status = Status { quorate, ..beginning(["n1", "n2", "n3"]) };
+        assert_eq!(
+            cache.update(&Desired::default(), &status, &StandbyFacts::default(), &membership).len(),
+            1
+        );
+        assert_eq!(cache.has_deferred(), cache.is_behind());
+        cache.is_behind()
+    }
+
+    #[test]
+    fn only_slow_forecasts_are_deferred_and_not_for_long() {
+        let mut cache = ReadinessCache { may_defer: true, ..ReadinessCache::default() };
+        assert!(!is_behind_after(&mut cache, true));
+        cache.cost = 2 * SLOW;
+        assert!(is_behind_after(&mut cache, false));
+        cache.deferred_since = Some(Instant::now() - DEFERRAL_MAX);
+        assert!(!is_behind_after(&mut cache, true));
+        (cache.cost, cache.may_defer) = (2 * SLOW, false);
+        assert!(!is_behind_after(&mut cache, false));
+    }
+}
