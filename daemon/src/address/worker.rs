@@ -72,14 +72,18 @@ impl<'a> Worker<'a> {
             .inspect_err(|error| tracing::warn!(%error, "cannot subscribe to interface changes; floating IPs are not announced again when an \
                  interface comes up"))
             .ok();
+        // Only a job changes them, and finding them takes a pass over all addresses.
+        let mut ears = worker.ears();
         loop {
-            let ears = worker.ears();
             worker.dump = None;
             tokio::select! {
                 job = jobs.recv() => match job {
-                    Some(job) => std::iter::once(job)
-                        .chain(std::iter::from_fn(|| jobs.take()))
-                        .for_each(|job| worker.work(job)),
+                    Some(job) => {
+                        for job in std::iter::once(job).chain(std::iter::from_fn(|| jobs.take())) {
+                            worker.work(job);
+                        }
+                        ears = worker.ears();
+                    }
                     None => return Ok(()),
                 },
                 _ = next_changes(addresses.as_ref()) => {
