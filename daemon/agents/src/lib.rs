@@ -79,11 +79,11 @@ pub use self::order::{
 pub use self::orphans::CgroupObserver;
 pub use self::process::Exit;
 pub use self::reload_signal::send_reload_signal;
-pub use self::service_sleep::is_service_asleep;
 pub use self::run::OUTPUT_MAX;
 pub use self::script::Script;
 pub use self::service::account::{check_access, check_account};
 pub use self::service::{Backoff, Care, Limit, Service};
+pub use self::service_sleep::is_service_asleep;
 pub use self::shipped::ShippedAgent;
 pub use crate::sys::spawn::remember_limits;
 

@@ -35,7 +35,8 @@ impl ServiceGate {
 /// Whether something behind the gate is a superseded primary, or runs on another member too.
 fn has_conflict(member: Member<'_>) -> bool {
     let gated: Vec<(&Key, &Record)> = member.executor.gated(member.context.catalogue.as_deref()).collect();
-    !gated.is_empty() && is_doubled(member, &gated) || gated.iter().any(|(key, record)| keeps_gate_shut(member, key, record))
+    !gated.is_empty() && is_doubled(member, &gated)
+        || gated.iter().any(|(key, record)| keeps_gate_shut(member, key, record))
 }
 
 /// Something that runs here under the lease runs, or is being started, on another member too. `gated` is sorted.
@@ -49,7 +50,8 @@ fn is_doubled(member: Member<'_>, gated: &[(&Key, &Record)]) -> bool {
         let has_other_shape: bool = key.copy.is_some() != other_key.copy.is_some();
         let lone =
             member.context.catalogue.as_ref().map_or(Some(Role::Started), |known| known.lone(&key.resource));
-        has_other_shape || key == other_key && lone.is_some_and(|lone| record.reaches(lone) && other.reaches(lone))
+        has_other_shape
+            || key == other_key && lone.is_some_and(|lone| record.reaches(lone) && other.reaches(lone))
     };
     // Each member's records are sorted too, so one pass over both finds the same names.
     for other_records in member.source.book.pages_beside(member.context.config.own) {

@@ -170,8 +170,9 @@ fn ten_times_the_job_costs_at_most_eleven_times_the_work() {
 #[test]
 fn the_status_for_agents_is_renewed_only_where_records_have_changed() {
     let mut cluster = beside_bulk(Shape::Groups, 80, 4);
-    let update =
-        |cluster: &Cluster, mark| cluster.coordinator().agent_status_since(mark, cluster.now_ns).unwrap();
+    let update = |cluster: &Cluster, mark| {
+        cluster.coordinator().agent_status_since(mark, cluster.now_ns).expect("a status")
+    };
     let first = update(&cluster, None);
     assert_eq!(
         (first.resources, Some(first.status)),
