@@ -304,6 +304,10 @@ pub enum Mutation {
     EarlyElection,
     /// A primary behind the gate that cannot be stopped waits for a fence device.
     HungPrimaryAwaited,
+    /// Any answer of a device to `status` ends the grace period.
+    PowerStatusIgnored,
+    /// A node that was off once has no grace period at its next loss.
+    PowerOffRemembered,
 }
 
 impl From<ClusterMutation> for Mutation {

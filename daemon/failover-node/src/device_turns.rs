@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(super) struct DeviceUse {
     /// By switch: the number of the test that runs or waits.
     pub(super) tickets: BTreeMap<String, u64>,
-    /// It fences a node or powers one on, which goes before all tests.
+    /// It fences a node, powers one on, or asks for a lost one's power, which goes before all tests.
     pub(super) is_switching: bool,
 }
 

@@ -353,7 +353,7 @@ impl Health {
         descriptions: &Descriptions,
         now_ns: u64,
     ) {
-        let is_switching: bool = controller.devices().is_switching();
+        let is_switching: bool = controller.devices().is_switching() || controller.is_querying_power();
         let is_fencing: bool = controller.machine().pending_fencings().next().is_some();
         let is_announced: bool =
             self.turns.is_any_switching() && self.mutation != Mutation::PowerOnUnannounced;

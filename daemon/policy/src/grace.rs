@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use super::board::{Board, HostId, Record, Shape, UnitId};
 use super::desired::{Fence, OnFail, PlacementStrategy, Role};
 use super::plan::Wait;
+use super::signal::SignalKind;
 use super::status::{Instance, NodeState};
 
 /// After an outage of the whole network, nodes rejoin one by one. The first majority waits at most this long for the rest, in ms.
@@ -30,6 +31,11 @@ impl Board<'_> {
             let delays = self.takeover_delays(host);
             let (limits, fence_ms) = if self.is_here(host) {
                 (self.freeze_limits(host, &delays), self.self_fence_delay(host))
+            } else if self.is_powered_off(host) {
+                if let Some(reason) = &mut self.hosts[host].fence {
+                    reason.push_str("; its fence device reports it as off, so the grace period is cut short");
+                }
+                (delays, 0)
             } else {
                 let fence_ms = self.fence_delay(host, &delays);
                 (delays, fence_ms)
@@ -178,6 +184,12 @@ impl Board<'_> {
             }
             _ => count(Role::Started) > 0,
         }
+    }
+
+    /// Whether a member has it from the fence devices that this lost host is off.
+    fn is_powered_off(&self, host: HostId) -> bool {
+        let name = SignalKind::PoweredOff.about(self.hosts[host].name);
+        self.status.nodes.iter().any(|node| node.state == NodeState::Online && node.signal(&name).is_some())
     }
 
     /// How long a lost host may be unreachable before it is fenced, in ms.

@@ -57,6 +57,8 @@ pub enum NodeSignal {
     StartScore { resource: String },
     /// Clients may not reach the node on this interface.
     FaultyPort(FaultyPort),
+    /// In this view, the fence devices of this lost node have said that it is off.
+    PoweredOff { node: String },
 }
 
 /// An interface for floating IPs that has a carrier, and may still be of no use.
@@ -178,6 +180,7 @@ pub enum SignalKind {
     Promoted,
     StartScore,
     FaultyPort,
+    PoweredOff,
 }
 
 /// Which later daemon of the node starts with a signal. A reboot ends all signals.
@@ -205,7 +208,7 @@ pub enum SignalChange {
 }
 
 impl SignalKind {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Gateways,
         Self::Claimed,
         Self::Claiming,
@@ -222,6 +225,7 @@ impl SignalKind {
         Self::Promoted,
         Self::StartScore,
         Self::FaultyPort,
+        Self::PoweredOff,
     ];
 
     /// The kind for which the name of an attribute is reserved.
@@ -255,7 +259,7 @@ impl SignalKind {
             Self::LateMaster | Self::Operation | Self::Promoted | Self::StartScore => {
                 SignalLifetime::Resources
             }
-            Self::Primary => SignalLifetime::Daemon,
+            Self::Primary | Self::PoweredOff => SignalLifetime::Daemon,
         }
     }
 
@@ -288,6 +292,7 @@ impl SignalKind {
             Self::Promoted => "#promoted-",
             Self::StartScore => "#start-score-",
             Self::FaultyPort => "#faulty-port-",
+            Self::PoweredOff => "#powered-off-",
         }
     }
 }
@@ -330,6 +335,7 @@ impl NodeSignal {
                 return (SignalKind::Primary.about(resource), slot.to_string());
             }
             Self::StartScore { resource } => (SignalKind::StartScore.about(resource), "1"),
+            Self::PoweredOff { node } => (SignalKind::PoweredOff.about(node), "1"),
             Self::FaultyPort(FaultyPort { interface, fault, subnets }) => {
                 let (name, mut value) = (SignalKind::FaultyPort.about(interface), fault.word().to_owned());
                 for subnet in subnets.iter().map(|subnet| format!(" {subnet}")) {
@@ -378,6 +384,7 @@ impl NodeSignal {
             (SignalKind::Primary, _) => Self::Primary { resource: subject, slot: value.parse().ok()? },
             (SignalKind::Promoted, _) => Self::Promoted { resource: subject, epoch: value.parse().ok()? },
             (SignalKind::StartScore, _) => Self::StartScore { resource: subject },
+            (SignalKind::PoweredOff, _) => Self::PoweredOff { node: subject },
             (SignalKind::FaultyPort, _) => {
                 let mut words = value.split(' ');
                 let word = words.next()?;

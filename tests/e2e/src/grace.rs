@@ -22,11 +22,12 @@ use ringbeat_policy::desired::Role;
 use crate::{
     ALL, Broken, Ctx, PACKAGES, PACKAGES_ALONE, Test,
     support::{
-        commands::command,
+        commands::{command, prints},
         expect::{all_up, wait, wait_for},
+        fence_device::Fence,
         node_config::configure,
         resources::LONG,
-        sheet::settled,
+        sheet::{Sheet, settled},
     },
 };
 
@@ -40,6 +41,7 @@ pub(super) const TESTS: &[Test] = &[
         run: watchdog_with_a_witness,
     },
     Test { name: "grace/watchdog_of_two_is_refused", needs: ALL, timeout: LONG, run: watchdog_of_two },
+    Test { name: "grace/ends_for_a_node_that_is_off", needs: ALL, timeout: LONG, run: node_that_is_off },
 ];
 
 const GRACE: Duration = Duration::from_secs(3);
@@ -133,5 +135,48 @@ fn watchdog_of_two(ctx: &mut Ctx) -> Result<()> {
     let (code, output) = command(&lab.node("n1")?, &["config", "apply", file.to_str().context("a path")?])?;
     ctx.step(&output);
     ensure!(code != 0 && output.contains("add a witness"), "exit code {code}: {output}");
+    lab.down()
+}
+
+/// The fence device is asked in both outages, and only its answer "off" ends the grace period.
+fn node_that_is_off(ctx: &mut Ctx) -> Result<()> {
+    let lab =
+        ctx.running(LabSpec { addresses: Vec::new(), profile: LabSpec::RELAXED.to_owned(), ..ctx.spec() })?;
+    all_up(&lab)?;
+    let (fence, sheet, n1) = (Fence::with_status(&lab)?, Sheet::new(&lab, "disk")?, lab.node("n1")?);
+    let agent = sheet.plain_agent(ctx)?;
+    let desired = format!(
+        "[cluster]\ngrace_period_ms = 10000\nno_quorum_policy = \"freeze\"\n\
+         [[resource]]\nname = \"disk\"\nkind = \"ocf\"\nagent = \"{}\"\n\
+         [[location]]\nname = \"there\"\nresource = \"disk\"\nnode = \"n3\"\nscore = 100\n\
+         [[fence_device]]\nname = \"switch\"\nagent = {:?}\n",
+        agent.name(),
+        fence.agent()
+    );
+    apply(&n1, &desired)?;
+    let runs_on = || settled(&n1, "disk", Role::Started);
+    let queries = || anyhow::Ok(fence.asked()?.iter().filter(|it| it.ends_with("status")).count());
+    wait("the disk runs on n3", || Ok(runs_on()? == ["n3"]))?;
+
+    ctx.step("n3 is cut off, and has power");
+    let (before, begin_ns) = (queries()?, lab.cut(&Cut::node("n3"))?);
+    wait("the device is asked", || Ok(queries()? > before))?;
+    thread::sleep(Duration::from_secs(1));
+    lab.heal(None)?;
+    all_up(&lab)?;
+    wait("n3 is back with the disk", || Ok(runs_on()? == ["n3"]))?;
+    ensure!(!fence.wants("n3"), Broken("n3 was fenced within the grace period".to_owned()));
+    let changed = changed_since(&lab, begin_ns)?;
+    ensure!(changed.is_empty(), "restarted: {changed:?}");
+
+    ctx.step("n3 loses its power");
+    let begin_ns = fence.lose_power(&lab, "n3")?;
+    wait("the disk runs elsewhere", || Ok(runs_on()?.iter().any(|node| node != "n3")))?;
+    let waited = Duration::from_nanos(boottime_ns() - begin_ns);
+    ctx.step(&format!("taken over after {waited:?}"));
+    sheet.one_started()?;
+    ensure!(fence.wants("n3"), Broken("the disk has started without a fencing".to_owned()));
+    ensure!(waited < Duration::from_secs(5), "the takeover has waited {waited:?} for a node that is off");
+    prints(&n1, "why disk", &["its fence device reports it as off"])?;
     lab.down()
 }

@@ -240,7 +240,9 @@ impl FailoverNode {
             self.controller.handle(Input::Reloadable { agent, parameters }, self.now_ns);
         }
         for device in self.controller.desired().cloned().iter().flat_map(|desired| &desired.fence_devices) {
-            let method = match self.descriptions.find(&Agent::Fence(device.agent.clone())) {
+            let description = self.descriptions.find(&Agent::Fence(device.agent.clone()));
+            let has_status: bool = matches!(description, Some(Ok(metadata)) if metadata.can(Action::Status));
+            let method = match description {
                 Some(Ok(metadata)) => {
                     // Should it time out later, it is still no script without metadata.
                     self.legacy_agents.remove(&device.agent);
@@ -253,8 +255,8 @@ impl FailoverNode {
                 Some(Err(_)) if self.legacy_agents.contains(&device.agent) => FenceMethod::Fabric,
                 _ => continue,
             };
-            self.controller
-                .handle(ControllerInput::FenceMethod { agent: device.agent.clone(), method }, self.now_ns);
+            let agent: String = device.agent.clone();
+            self.controller.handle(ControllerInput::FenceMethod { agent, method, has_status }, self.now_ns);
         }
     }
 }

@@ -250,6 +250,8 @@ impl FailoverNode {
                     );
                 };
                 self.revision += 1;
+                let failing = self.health.fence_devices().into_iter().filter(|test| test.error.is_some());
+                self.controller.set_failing_devices(failing.map(|test| test.device).collect());
                 if events.has_other_ports {
                     self.outputs.push_back(NodeOutput::Ports(self.health.ports()));
                 }

@@ -63,6 +63,26 @@ fn extended_watchdog(number: u64) -> Seed {
     seed
 }
 
+/// The holder loses power, and its device says so long before the grace period is over. After its boot it takes the address back, and
+/// is cut off for a moment with its power on.
+fn powered_off(number: u64) -> Seed {
+    let resources: &str = "[[resource]]\nname = 'ip'\nkind = 'address'\nmeta = { fence = 'required' }\n\
+                           parameters = { address = '192.0.2.1/24', interface = 'eth0' }\n\
+                           [[location]]\nname = 'there'\nresource = 'ip'\nnode = 'n2'\nscore = 100";
+    let mut seed =
+        Seed::quiet(number, 3, resources).edit(0, |desired| desired.cluster.grace_period_ms = 20_000);
+    let blip_ms: u64 = seed.dice.within(100, 1500);
+    seed.plan.trouble_ns = 9000 * MS;
+    seed.story.holders = vec![(1900 * MS, 2), (6900 * MS, 2)];
+    seed.story.steady = Some((6900 * MS, Steady::Fenced));
+    seed.with([(2000, 20_000, Fault::Crash(2)), (7000, blip_ms, Fault::Parted(0b100))])
+}
+
+#[test]
+fn a_node_that_is_off_has_no_grace_period() {
+    holds(50, powered_off);
+}
+
 #[test]
 fn short_outages_are_ridden_out() {
     holds(200, blips);
@@ -81,6 +101,8 @@ fn an_extended_watchdog_is_waited_for() {
 
 caught! {
     fenced_at_once: undisturbed by FencedAtOnce in blips;
+    power_status_ignored: undisturbed by PowerStatusIgnored in blips;
+    power_off_remembered: undisturbed by PowerOffRemembered in powered_off;
     stopped_at_once: undisturbed by StoppedAtOnce in blips;
     rejoin_unawaited: undisturbed by RejoinUnawaited in blips;
     flapping_forgiven: fenced_in_time by FlappingForgiven in flapping;

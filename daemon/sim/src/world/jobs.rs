@@ -3,6 +3,7 @@
 use ringbeat_agents::{Action, Agent, Check, Code, Order, Outcome, Report};
 use ringbeat_core::failover::{Ended, Key};
 use ringbeat_core::node::controller::CheckResult;
+use ringbeat_core::node::controller::DeviceJob;
 use ringbeat_failover_node::node::{JobOwner, NodeInput};
 
 use super::plan::MS;
@@ -23,10 +24,12 @@ impl World {
         let owner: Option<JobOwner> = self.daemon(slot).failover.jobs().owner(order.id).cloned();
         self.daemon(slot).agent_jobs.insert(order.id, order.clone());
         let longest_ns: u64 = match owner {
-            Some(JobOwner::Device(_)) => return self.call_device(slot, order, false),
-            Some(JobOwner::DeviceTest(_) | JobOwner::FencingTest) => {
+            Some(
+                JobOwner::DeviceTest(_) | JobOwner::FencingTest | JobOwner::Device(DeviceJob::PowerQuery(_)),
+            ) => {
                 return self.call_device(slot, order, true);
             }
+            Some(JobOwner::Device(_)) => return self.call_device(slot, order, false),
             Some(JobOwner::Adoption(key)) => {
                 let is_stop: bool = order.action == Action::Stop;
                 let found: Ended = self.look_at_left(slot, key, is_stop);

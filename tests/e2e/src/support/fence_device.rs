@@ -34,6 +34,18 @@ pub(crate) struct Fence {
 impl Fence {
     /// The agent does what its parameter `does` says: `fail`, `hang`, `lie`; else it does its work. Of the power it never lies.
     pub(crate) fn new(lab: &Lab) -> Result<Self> {
+        Self::listing(lab, "")
+    }
+
+    /// The same with all actions of a power switch in its metadata, so that it is asked during a grace period.
+    pub(crate) fn with_status(lab: &Lab) -> Result<Self> {
+        Self::listing(
+            lab,
+            &["on", "off", "status", "monitor"].map(|it| format!("<action name=\"{it}\"/>")).concat(),
+        )
+    }
+
+    fn listing(lab: &Lab, more_actions: &str) -> Result<Self> {
         let folder = lab.dir().join("fence");
         fs::create_dir_all(&folder)?;
         let script = format!(
@@ -42,7 +54,7 @@ while IFS='=' read -r option value; do
     case "$option" in action) action=$value ;; plug) plug=$value ;; does) does=$value ;; esac
 done
 [ "$action" = metadata ] && exec echo '<resource-agent><parameters><parameter name="does"/></parameters>
-    <actions><action name="reboot"/></actions></resource-agent>'
+    <actions><action name="reboot"/>{more_actions}</actions></resource-agent>'
 cd "{}" || exit 1
 echo "$does $action" >> asked
 case "$action" in
@@ -118,6 +130,15 @@ esac
     /// Delays the switch while the guard lives, so that it turns off no node that the test is changing.
     pub(crate) fn pause(&self) -> MutexGuard<'_, ()> {
         self.acting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The node loses its power without an order, and the switch sees that.
+    pub(crate) fn lose_power(&self, lab: &Lab, node: &str) -> Result<u64> {
+        self.marks.forget(node, &["on"])?;
+        self.marks.set(node, "off")?;
+        let stamp_ns: u64 = lab.turn_off(node)?;
+        note(lab, &format!("{node} dies"))?;
+        Ok(stamp_ns)
     }
 
     /// The node has power again. A pending order still turns it off.

@@ -31,6 +31,8 @@ pub enum DeviceJob {
     Inherited(u64),
     /// This node's access to its storage.
     Unfencing(u64),
+    /// Whether a lost node has power, during its grace period.
+    PowerQuery(u64),
 }
 
 /// One run of a fence agent.

@@ -48,7 +48,7 @@ pub enum ControllerInput {
     /// A fence agent has ended.
     DeviceAnswered { id: DeviceJob, answer: Answer, reason: String },
     /// How a fence agent works, by its metadata.
-    FenceMethod { agent: String, method: FenceMethod },
+    FenceMethod { agent: String, method: FenceMethod, has_status: bool },
     /// The running notify script of this resource has ended.
     ScriptEnded { resource: String, has_failed: bool },
     /// A command for the provider has ended.
@@ -112,10 +112,20 @@ impl Controller {
             ControllerInput::DeviceAnswered { id: DeviceJob::Unfencing(number), answer, reason } => {
                 self.unfencing.answered(number, answer, &reason, now_ns)
             }
+            ControllerInput::DeviceAnswered { id: id @ DeviceJob::PowerQuery(_), answer, .. } => {
+                self.take_power_status(id, answer)
+            }
             ControllerInput::DeviceAnswered { id, answer, reason } => {
                 self.devices.answered(id, answer, &reason, now_ns, self.wall_ms())
             }
-            ControllerInput::FenceMethod { agent, method } => self.devices.methods.extend([(agent, method)]),
+            ControllerInput::FenceMethod { agent, method, has_status } => {
+                if has_status && method == FenceMethod::Power {
+                    self.power_queries.agents.insert(agent.clone());
+                } else {
+                    self.power_queries.agents.remove(&agent);
+                }
+                self.devices.methods.insert(agent, method);
+            }
             ControllerInput::ScriptEnded { resource, has_failed } => {
                 self.notifications.end(&resource, has_failed, now_ns)
             }
@@ -139,7 +149,10 @@ impl Controller {
 
     fn receive(&mut self, message: ToController, now_ns: u64) {
         match message {
-            ToController::Regular { view, status, protocol } => self.enter(view, status, protocol),
+            ToController::Regular { view, status, protocol } => {
+                self.begin_power_queries(view);
+                self.enter(view, status, protocol);
+            }
             ToController::Transitional(_) => {
                 self.is_apart = true;
                 self.give(Input::Transitional);

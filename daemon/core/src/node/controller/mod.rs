@@ -22,6 +22,7 @@ mod operations;
 mod outages;
 mod power_off;
 mod power_on;
+mod power_query;
 mod presumption;
 mod queries;
 mod requests;
@@ -73,6 +74,7 @@ pub use self::ledger::{ActionResult, Ledger, PendingCleanup, Proposal};
 use self::notifications::NodeFacts;
 pub use self::notifications::Notifications;
 use self::outages::Outages;
+use self::power_query::PowerQueries;
 use self::presumption::Presumption;
 pub use self::requests::{NodeRequest, RequestError};
 pub use self::restart::SavedController;
@@ -122,6 +124,7 @@ pub struct Controller {
     /// The last [`Output::Save`].
     saved: RunningState,
     devices: FenceDevices,
+    power_queries: PowerQueries,
     unfencing: Unfencing,
     survival: Survival,
     presumption: Presumption,
@@ -176,6 +179,7 @@ impl Controller {
             drain: Drain::default(),
             saved: RunningState::default(),
             devices: FenceDevices::new(names.clone()),
+            power_queries: PowerQueries::default(),
             unfencing: Unfencing::default(),
             survival: Survival::default(),
             presumption: Presumption::default(),
@@ -290,6 +294,7 @@ impl Controller {
             let reason = "this node had no valid lease before the action timed out".to_owned();
             self.end(act.id, Ended::Cancelled, reason, None);
         }
+        self.run_power_queries();
         self.run_devices();
         self.run_unfencing();
         // The first registration may just have stopped holding a fencing back.
@@ -379,11 +384,6 @@ impl Controller {
         if status.quorate.is_none() {
             self.give(Input::Undecided);
         }
-    }
-
-    fn report_restarting_peers(&mut self) {
-        let change: SignalChange = self.restarting_peers.signal(self.view.members, self.now_ns);
-        self.publish(change);
     }
 
     fn give(&mut self, input: Input) {

@@ -255,8 +255,9 @@ impl Controller {
             address_checks: _,
             // The supervisor reports them again.
             restarting_peers: _,
-            // A restart ends with a new view, which renews the metrics of routes and the standby plan.
+            // A restart ends with a new view, which renews the metrics of routes and the standby plan, and voids what devices have said.
             routed_moves: _,
+            power_queries: _,
             hot_standby: _,
             former_leases: _,
             view: _,

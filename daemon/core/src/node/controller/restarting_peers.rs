@@ -5,6 +5,8 @@
 
 use ringbeat_policy::signal::{NodeSignal, SignalChange, SignalKind};
 
+use super::Controller;
+
 /// The time that a node has to join after its restart.
 const JOIN_NS: u64 = 1_000_000_000;
 
@@ -35,5 +37,12 @@ impl RestartingPeers {
             (slots != 0).then_some(NodeSignal::RestartingPeers { slots }),
             &SignalKind::RestartingPeers.name(),
         )
+    }
+}
+
+impl Controller {
+    pub(super) fn report_restarting_peers(&mut self) {
+        let change: SignalChange = self.restarting_peers.signal(self.view.members, self.now_ns);
+        self.publish(change);
     }
 }
