@@ -178,6 +178,7 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
             let addresses = if addresses.is_empty() { LabSpec::default().addresses } else { addresses };
             let spec = LabSpec {
                 daemon: None,
+                hypervisor: None,
                 systemd,
                 name,
                 nodes,

@@ -18,6 +18,8 @@ use super::{
 
 const TIMING_KEYS: [&str; 3] = ["interval_us", "count", "timeout_ms"];
 
+/// The folder of the programs that stand in for those of the machine.
+pub(super) const STAND_INS: &str = "stand-ins";
 /// The size of the authkey.
 const KEY_BYTES: usize = 256;
 
@@ -29,6 +31,7 @@ pub(super) fn write(dir: &Path, spec: &LabSpec) -> Result<()> {
     if let Some(corosync) = &spec.corosync {
         corosync::write(dir, spec, corosync, &key)?;
     }
+    write_detect_virt(dir, spec)?;
     for id in 1..=spec.nodes {
         let etc = dir.join(node_name(id)).join("etc");
         let written = fs::write(etc.join("ringbeat.toml"), &text).and_then(|()| {
@@ -45,6 +48,23 @@ pub(super) fn write(dir: &Path, spec: &LabSpec) -> Result<()> {
         let var = dir.join(node_name(id)).join("var");
         fs::write(var.join("views"), "0 1\n")
             .with_context(|| format!("cannot write what was promised in {}", var.display()))?;
+    }
+    Ok(())
+}
+
+/// A stand-in for the program, which every command of a node finds first. It names the hypervisor in the node's `/etc/ringbeat`.
+fn write_detect_virt(dir: &Path, spec: &LabSpec) -> Result<()> {
+    fs::create_dir_all(dir.join(STAND_INS))?;
+    let mut script = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o755)
+        .open(dir.join(STAND_INS).join("systemd-detect-virt"))?;
+    script.write_all(b"#!/bin/sh\nexec cat /etc/ringbeat/hypervisor 2>/dev/null\n")?;
+    if let Some(hypervisor) = &spec.hypervisor {
+        for id in 1..=spec.nodes {
+            fs::write(dir.join(node_name(id)).join("etc/hypervisor"), hypervisor)?;
+        }
     }
     Ok(())
 }
@@ -69,6 +89,7 @@ fn text(spec: &LabSpec) -> String {
         _ = match spec.profile.as_str() {
             LabSpec::RELAXED if has_own_timing => writeln!(toml, "profile = \"lan\""),
             LabSpec::RELAXED => writeln!(toml, "interval_us = 20000\ncount = 5"),
+            LabSpec::UNSET => Ok(()),
             profile => writeln!(toml, "profile = \"{profile}\""),
         };
         push(&mut toml, &spec.link_extra);

@@ -101,11 +101,16 @@ pub struct LabSpec {
     /// Boots each node like an [installed server](systemd).
     #[serde(default)]
     pub systemd: bool,
+    /// What `systemd-detect-virt` answers on nodes without systemd. Without it they are physical machines, wherever the lab runs.
+    #[serde(default)]
+    pub hypervisor: Option<String>,
 }
 
 impl LabSpec {
     /// In place of a profile: a timeout of 100 ms, unless `link_extra` has a timing.
     pub const RELAXED: &str = "relaxed";
+    /// In place of a profile: the file sets no timeout.
+    pub const UNSET: &str = "unset";
 }
 
 impl Default for LabSpec {
@@ -127,6 +132,7 @@ impl Default for LabSpec {
             corosync: None,
             daemon: None,
             systemd: false,
+            hypervisor: None,
         }
     }
 }

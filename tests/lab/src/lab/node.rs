@@ -161,7 +161,8 @@ impl Node<'_> {
     pub fn command(&self, program: &str) -> Result<Command> {
         let mut command = Command::new(program);
         let others = std::env::var("PATH").unwrap_or_else(|_| "/usr/sbin:/usr/bin:/sbin:/bin".to_owned());
-        command.env("PATH", format!("{}:{others}", state::bin_dir()?.display()));
+        let stand_ins = self.lab.dir().join(super::config::STAND_INS);
+        command.env("PATH", format!("{}:{}:{others}", state::bin_dir()?.display(), stand_ins.display()));
         Ok(command)
     }
 
