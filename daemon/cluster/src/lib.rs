@@ -36,6 +36,7 @@ pub mod membership;
 #[doc(hidden)]
 pub mod mutation;
 pub mod path;
+pub mod pause;
 pub mod probing;
 pub mod protocol;
 pub mod quorum;

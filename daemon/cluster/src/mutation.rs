@@ -194,4 +194,8 @@ pub enum Mutation {
     RestartingExcluded,
     /// A member that has lost its pins counts as a witness that no view was missed.
     BootedInFront,
+    /// A holder is left out after the timeout, however long the nodes' pauses have been.
+    PauseUnawaited,
+    /// A node that returns from a pause is held down like a flapping link.
+    PausedHeldDown,
 }

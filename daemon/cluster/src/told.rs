@@ -56,7 +56,7 @@ impl From<&Event> for Evidence {
 pub enum UpCause {
     /// Heard for the first time in this life of the peer.
     First,
-    /// It was late, and is heard again before it counted as down.
+    /// It was late, and is heard again before it counted as down; or a machine was paused.
     Recovered,
     /// It was down, and has been heard for the whole damping.
     Damped,

@@ -81,6 +81,7 @@ pub struct Config {
     corosync: Option<CorosyncConfig>,
     logging: LoggingConfig,
     me: usize,
+    has_default_timing: bool,
 }
 
 /// What holds for the whole cluster, or for this node's daemon.
@@ -143,7 +144,17 @@ impl Config {
     ///
     /// `file_name` is shown in errors. `hostname` says which node this is where `cluster.node` does not.
     pub fn parse(text: &str, file_name: &str, hostname: Option<&str>) -> Result<Self, ConfigError> {
-        Self::parse_keeping_source(text.to_owned(), file_name, hostname).map(|parsed| parsed.config)
+        Self::parse_with_default(text, file_name, hostname, Profile::default())
+    }
+
+    /// As [`Config::parse`], with this profile if the file [sets no timeout](Config::has_default_timing).
+    pub fn parse_with_default(
+        text: &str,
+        file_name: &str,
+        hostname: Option<&str>,
+        profile: Profile,
+    ) -> Result<Self, ConfigError> {
+        Self::parse_keeping_source(text.to_owned(), file_name, hostname, profile).map(|parsed| parsed.config)
     }
 
     /// Reads the file, makes a configuration of it, and checks that the key files may be used.
@@ -158,7 +169,7 @@ impl Config {
     ) -> Result<(Self, KeySet, String), ConfigError> {
         let file_name = path.display().to_string();
         let text = read_text(path, &file_name)?;
-        let parsed = Self::parse_keeping_source(text.clone(), &file_name, hostname)?;
+        let parsed = Self::parse_keeping_source(text.clone(), &file_name, hostname, Profile::default())?;
         match KeyFiles::of(parsed.config.cluster.authkey()).load() {
             Ok(keys) => Ok((parsed.config, keys, text)),
             Err(source) => {
@@ -252,6 +263,7 @@ impl Config {
         text: String,
         file_name: &str,
         hostname: Option<&str>,
+        default_profile: Profile,
     ) -> Result<Parsed, ConfigError> {
         if text.len() > CONFIG_BYTES_MAX {
             return Err(ConfigError::FileTooLarge { file: file_name.to_owned() });
@@ -260,7 +272,7 @@ impl Config {
         let raw = raw::RawConfig::read(&source)?;
         let authkey = raw.cluster.get_ref().authkey.as_ref().map(toml::Spanned::span);
         let cluster = raw.cluster.span();
-        let config = validate::config(raw, &source, hostname)?;
+        let config = validate::config(raw, &source, hostname, default_profile)?;
         Ok(Parsed { config, source, authkey, cluster })
     }
 }

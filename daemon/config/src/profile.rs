@@ -18,11 +18,13 @@ pub enum Profile {
     Lan,
     /// 100 ms × 5: between sites.
     Wan,
+    /// As `Wan`, for virtual machines: their pauses lengthen the wait before a failover, and fencing comes no sooner than with 2 s.
+    Guest,
 }
 
 impl Profile {
     /// All profiles, the quickest first.
-    pub const ALL: [Self; 4] = [Self::Metal, Self::Fast, Self::Lan, Self::Wan];
+    pub const ALL: [Self; 5] = [Self::Metal, Self::Fast, Self::Lan, Self::Wan, Self::Guest];
 
     /// The word in the file.
     pub const fn name(self) -> &'static str {
@@ -31,6 +33,7 @@ impl Profile {
             Self::Fast => "fast",
             Self::Lan => "lan",
             Self::Wan => "wan",
+            Self::Guest => "guest",
         }
     }
 
@@ -40,7 +43,7 @@ impl Profile {
             Self::Metal => 250,
             Self::Fast => 1_000,
             Self::Lan => 5_000,
-            Self::Wan => 100_000,
+            Self::Wan | Self::Guest => 100_000,
         }
     }
 
@@ -48,7 +51,7 @@ impl Profile {
     pub const fn count(self) -> u32 {
         match self {
             Self::Metal | Self::Lan => 4,
-            Self::Fast | Self::Wan => 5,
+            Self::Fast | Self::Wan | Self::Guest => 5,
         }
     }
 

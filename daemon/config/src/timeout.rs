@@ -2,7 +2,7 @@
 
 use ringbeat_common::margin::MarginRule;
 
-use crate::{Config, Link};
+use crate::{Config, Link, Profile, Timing};
 
 /// The longest timeout that the kernel counts: it has 32 bits for it, in ns. The detector waits out the rest.
 pub(crate) const KERNEL_TIMEOUT_MAX_US: u64 = 4_000_000;
@@ -22,6 +22,11 @@ impl LinkTimeout {
 }
 
 impl Link {
+    /// Its interval and count, and whether it has the profile `guest`.
+    pub fn timing(&self) -> Timing {
+        Timing { is_guest: self.profile == Profile::Guest, ..Timing::new(self.interval_us, self.count) }
+    }
+
     /// The part of [`Link::deadline_ns`] that the datapath counts.
     pub fn kernel_deadline_ns(&self) -> u64 {
         self.deadline_ns().min(KERNEL_TIMEOUT_MAX_US * 1000)
@@ -29,6 +34,16 @@ impl Link {
 }
 
 impl Config {
+    /// Whether no link has a profile, an interval or a count. The daemon then chooses the profile.
+    pub const fn has_default_timing(&self) -> bool {
+        self.has_default_timing
+    }
+
+    /// Whether a link has the profile `guest`.
+    pub fn is_guest(&self) -> bool {
+        self.links().iter().any(|link| link.profile == Profile::Guest)
+    }
+
     /// See [`MarginRule::has_drift_wait`].
     pub const fn has_drift_wait(&self) -> bool {
         self.corosync.is_none() && self.cluster.clock_drift_percent.is_none()

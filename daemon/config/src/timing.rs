@@ -11,6 +11,10 @@ use crate::Profile;
 const COUNT: u32 = 5;
 /// Peers learn of a daemon's crash from the next heartbeat, so a long timeout gets more of them instead of rarer ones.
 const INTERVAL_MAX_US: u32 = 100_000;
+/// The default `daemon_stall_ms`, and that of the profile `guest`, which is as long as with a timeout of 2 s.
+pub(crate) const STALL_MS: u32 = 1000;
+pub(crate) const GUEST_STALL_MS: u32 = 20_000;
+const TIMEOUTS_PER_STALL: u32 = 10;
 /// The timeouts that are tried and advised, in ms.
 const STEPS_MS: [u32; 9] = [1, 5, 20, 50, 100, 200, 500, 1000, 2000];
 
@@ -21,9 +25,16 @@ pub struct Timing {
     pub interval_us: u32,
     /// Intervals in the timeout.
     pub count: u32,
+    /// It is the profile `guest`, and not only a timeout as long.
+    pub is_guest: bool,
 }
 
 impl Timing {
+    /// A timing that is no more than its timeout.
+    pub const fn new(interval_us: u32, count: u32) -> Self {
+        Self { interval_us, count, is_guest: false }
+    }
+
     /// None outside 1 ms to 2 s, the longest lease.
     pub fn of_timeout(timeout: Duration) -> Option<Self> {
         let is_in_range: bool =
@@ -36,10 +47,10 @@ impl Timing {
     pub fn dividing(timeout: Duration) -> Self {
         let timeout_us: u32 = u32::try_from(timeout.as_micros()).unwrap_or(u32::MAX);
         let count: u32 = COUNT * timeout_us.div_ceil(COUNT * INTERVAL_MAX_US).next_power_of_two();
-        Self { interval_us: timeout_us / count, count }
+        Self::new(timeout_us / count, count)
     }
 
-    /// The usual timings, the fastest first. They include all profiles.
+    /// The usual timings, the fastest first. They include the timeouts of all profiles.
     pub fn steps() -> impl DoubleEndedIterator<Item = Self> + Clone {
         STEPS_MS.into_iter().filter_map(|ms| Self::of_timeout(Duration::from_millis(ms.into())))
     }
@@ -82,13 +93,22 @@ impl Timing {
 
     /// The command that sets it on all nodes, in backquotes.
     pub fn command(self) -> String {
-        format!("`ringbeat cluster timeout {}`", self.timeout_text())
+        let word: String = if self.is_guest { self.to_string() } else { self.timeout_text() };
+        format!("`ringbeat cluster timeout {word}`")
+    }
+
+    /// The `daemon_stall_ms` that suits it. A host that delays heartbeats also stalls the daemon, and for longer.
+    pub fn daemon_stall_ms(self) -> u32 {
+        if self.is_guest {
+            return GUEST_STALL_MS;
+        }
+        u32::try_from((self.timeout() * TIMEOUTS_PER_STALL).as_millis()).unwrap_or(u32::MAX).max(STALL_MS)
     }
 }
 
 impl From<Profile> for Timing {
     fn from(profile: Profile) -> Self {
-        Self { interval_us: profile.interval_us(), count: profile.count() }
+        Self { is_guest: profile == Profile::Guest, ..Self::new(profile.interval_us(), profile.count()) }
     }
 }
 

@@ -18,6 +18,7 @@ use crate::profile::{Datapath, Profile};
 use crate::raw::{RawCluster, RawConfig, RawLink, RawNode, RawRing};
 use crate::ring::{Cipher, LinkMode, PORT_MAX, RING_PORT_BASE, RingConfig};
 use crate::timeout::{KERNEL_TIMEOUT_MAX_US, LinkTimeout};
+use crate::timing::{GUEST_STALL_MS, STALL_MS};
 use crate::totem::Totem;
 use crate::{
     Cluster, Config, Link, NODES_LEAST, Node, NodeAddress, PORT_BASE, corosync, host, service, wiring,
@@ -37,12 +38,26 @@ const TIMEOUT_MAX_US: u64 = u32::MAX as u64 * 1000;
 /// `sun_path` less the closing zero.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) -> Result<Config, ConfigError> {
-    let check = Check { source };
+/// `default_profile` is for a file in which no link has a timing.
+pub(crate) fn config(
+    raw: RawConfig,
+    source: &Source,
+    hostname: Option<&str>,
+    default_profile: Profile,
+) -> Result<Config, ConfigError> {
+    let has_default_timing = raw
+        .link
+        .iter()
+        .all(|link| link.profile.is_none() && link.interval_us.is_none() && link.count.is_none());
+    let default_profile = if has_default_timing { default_profile } else { Profile::default() };
+    let check = Check { source, default_profile };
     let cluster_span = raw.cluster.span();
     let raw_cluster = raw.cluster.into_inner();
-    let cluster = check.cluster(&raw_cluster)?;
+    let mut cluster = check.cluster(&raw_cluster)?;
     let links = check.links(&raw.link, &cluster_span)?;
+    if raw_cluster.daemon_stall_ms.is_none() && links.iter().any(|(link, _)| link.profile == Profile::Guest) {
+        cluster.daemon_stall_ms = GUEST_STALL_MS;
+    }
     let deadline_us = links.iter().map(|(link, _)| link.deadline_ns() / 1000).max().unwrap_or(0);
     let has_corosync = raw.corosync.as_ref().is_some_and(|raw| raw.enabled != Some(false));
     let mut ring = check.ring(raw.ring.as_ref(), LinkTimeout::new(deadline_us, has_corosync))?;
@@ -77,11 +92,24 @@ pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) ->
     corosync::check_nodeids(&check, &raw.node)?;
     let corosync = corosync::read(&check, raw.corosync, &cluster.name)?;
     let logging = crate::logging::read(&check, raw.logging)?;
-    Ok(Config { cluster, ring, quorum, links, nodes, services, http_listen, corosync, logging, me })
+    Ok(Config {
+        cluster,
+        ring,
+        quorum,
+        links,
+        nodes,
+        services,
+        http_listen,
+        corosync,
+        logging,
+        me,
+        has_default_timing,
+    })
 }
 
 pub(crate) struct Check<'a> {
     source: &'a Source,
+    default_profile: Profile,
 }
 
 impl Check<'_> {
@@ -136,7 +164,7 @@ impl Check<'_> {
                 raw.daemon_stall_ms.as_ref(),
                 100,
                 u64::from(u32::MAX),
-                1_000,
+                STALL_MS.into(),
             )?,
             gate_slack_us: self.number("cluster.gate_slack_us", raw.gate_slack_us.as_ref(), 0, 10_000, 50)?,
             clock_drift_percent: Some(self.number(
@@ -239,7 +267,7 @@ impl Check<'_> {
         });
         let network = network.transpose()?;
         let profile = match &raw.profile {
-            None => Profile::default(),
+            None => self.default_profile,
             Some(value) => Profile::named(value.get_ref()).ok_or_else(|| ConfigError::BadProfile {
                 value: value.get_ref().clone(),
                 at: self.place(value.span(), "not a profile"),

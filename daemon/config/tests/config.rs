@@ -53,7 +53,11 @@ fn the_example_parses_on_its_nodes_and_shows_the_defaults() {
     let spelled: String = Config::example().lines().map(|line| active(line) + "\n").collect();
     assert_ne!(spelled, Config::example());
     let spelled = Config::parse(&spelled, "example.toml", Some("n2")).expect("a good example, spelled out");
-    assert_eq!(spelled, Config::parse(Config::example(), "example.toml", Some("n1")).expect("good"));
+    // A profile that is written down differs from the default in that a virtual machine keeps it.
+    let with_profile = Config::example().replace("# profile =", "profile =");
+    assert_eq!(spelled, Config::parse(&with_profile, "example.toml", Some("n1")).expect("good"));
+    let plain = Config::parse(Config::example(), "example.toml", Some("n1")).expect("good");
+    assert!(plain.has_default_timing() && plain.links() == spelled.links());
 }
 
 #[test]

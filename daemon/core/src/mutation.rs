@@ -304,6 +304,10 @@ pub enum Mutation {
     EarlyElection,
     /// A primary behind the gate that cannot be stopped waits for a fence device.
     HungPrimaryAwaited,
+    /// A pause that the node's clock has missed teaches nothing.
+    MissedPauseUnseen,
+    /// The short timeout of the profile `guest` brings a fencing forward.
+    GuestFencedEarly,
     /// Any answer of a device to `status` ends the grace period.
     PowerStatusIgnored,
     /// A node that was off once has no grace period at its next loss.

@@ -238,16 +238,17 @@ fn a_timeout_sets_the_heartbeat_the_stall_limit_and_the_token() {
 
 #[test]
 fn one_virtual_machine_lengthens_the_timeout_unless_one_is_named() {
-    for (more, timeout_ms) in [("", 2000), (" --profile lan", 20), (" --timeout 50ms", 50)] {
+    for (more, timeout_ms) in [("", 500), (" --profile lan", 20), (" --timeout 50ms", 50)] {
         let nodes = TestNodes::new();
         nodes.write("n2", "guest", "");
         let text = nodes.setup(&format!("{ALL}{more}"), 0);
         assert_eq!(
-            text.contains("n2 is a virtual machine, so the timeout is 2 s"),
+            text.contains("n2 is a virtual machine, so the profile is guest"),
             more.is_empty(),
             "{text}"
         );
         assert_eq!(parsed(&nodes).timeout_ns(), timeout_ms * 1_000_000, "{more}");
+        assert_eq!(parsed(&nodes).is_guest(), more.is_empty());
         nodes.setup(&format!("{ALL}{more}"), 0);
     }
 }
@@ -265,6 +266,15 @@ fn a_repeated_setup_keeps_the_timing_of_an_earlier_release() {
         assert!(!nodes.setup(&format!("{ALL}{again}"), 0).contains("virtual machine"));
         assert_eq!(nodes.text("n3", CONFIG), earlier);
     }
+}
+
+#[test]
+fn a_repeated_setup_keeps_the_two_seconds_of_earlier_guests() {
+    let nodes = TestNodes::new();
+    nodes.write("n2", "guest", "");
+    nodes.setup(&format!("{ALL} --timeout 2s"), 0);
+    nodes.setup(ALL, 0);
+    assert_eq!(parsed(&nodes).timeout_ns(), 2_000_000_000);
 }
 
 #[test]

@@ -22,6 +22,7 @@ pub mod operations;
 pub mod orders;
 pub mod outcomes;
 mod outlet_tests;
+pub mod pauses;
 mod released_faults;
 pub mod released_status;
 pub mod report;

@@ -15,7 +15,12 @@ pub fn config_id(config: &Config) -> u64 {
 
 /// The id that the configuration would have with this version.
 pub fn config_id_at(config: &Config, version: u64) -> u64 {
-    u64::from(digest(config, version)) << 32 | version & u64::from(u32::MAX)
+    config_id_with(config, version, config.lease_us())
+}
+
+/// The id that it would have with this version and this length of the lease.
+pub fn config_id_with(config: &Config, version: u64, lease_us: u32) -> u64 {
+    u64::from(digest(config, version, lease_us)) << 32 | version & u64::from(u32::MAX)
 }
 
 /// The digest's half.
@@ -31,10 +36,10 @@ pub const fn version_of(id: u64) -> u64 {
 /// Nodes with their votes, the length of the lease, the addresses in their order, and the rule of quorum unless that is a
 /// plain majority, as it was before there were others. Each part says its length or has a fixed one, so that no two
 /// configurations read the same.
-fn digest(config: &Config, version: u64) -> u32 {
+fn digest(config: &Config, version: u64, lease_us: u32) -> u32 {
     let mut hash = Sha256::new();
     hash.update(version.to_le_bytes());
-    hash.update(config.lease_us().to_le_bytes());
+    hash.update(lease_us.to_le_bytes());
     let mut nodes: Vec<_> = config.nodes().iter().collect();
     nodes.sort_by_key(|node| node.slot());
     hash.update((nodes.len() as u64).to_le_bytes());

@@ -2,6 +2,7 @@
 
 pub mod agreed;
 pub(crate) mod corosync_conf;
+pub(crate) mod guest;
 pub mod keys;
 pub mod reload;
 pub(crate) mod source;

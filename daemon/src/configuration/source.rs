@@ -7,7 +7,8 @@ use ringbeat_config::{AuthKey, Config, ConfigError, KeySet, LoggingConfig};
 use ringbeat_import::corosync::{CorosyncConf, LoadedConf, LocalHost};
 
 use crate::configuration::corosync_conf::{choose_again, corosync_conf, keys, link, refuse_import};
-use crate::disk::electorate::{automatic_version, renumbered};
+use crate::configuration::guest;
+use crate::disk::electorate::{automatic_version, has_been_guest, renumbered};
 use crate::disk::persist::StateFile;
 use crate::plane::load::chain;
 use crate::process::exit::{Exit, Refusal};
@@ -16,7 +17,13 @@ use crate::sys::host::hostname;
 /// The configuration, its keys, and its text as TOML.
 pub(crate) fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
     let Some(conf) = corosync_conf(path)? else {
-        return Config::load_with_keys(path, hostname().as_deref()).map_err(|error| refuse(&error));
+        let (file, keys, text) =
+            Config::load_with_keys(path, hostname().as_deref()).map_err(|error| refuse(&error))?;
+        guest::detect_hypervisor(&file);
+        let chosen = guest::with_guest_profile(&file, &text)
+            .filter(|(guest, _)| guest::is_virtual_server(guest) || has_been_guest(guest));
+        let (config, text) = chosen.unwrap_or((file, text));
+        return Ok((config, keys, text));
     };
     let (config, text) = convert(&conf)?;
     Ok((config, keys(&conf)?, text))

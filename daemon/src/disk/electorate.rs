@@ -31,6 +31,7 @@ use thiserror::Error;
 
 pub use self::version::{automatic_version, renumbered};
 use crate::configuration::agreed::{config_id, digest_of};
+use crate::configuration::guest::parse_saved;
 use crate::disk::persist::StateFile;
 use crate::disk::reserve::Reserve;
 
@@ -185,7 +186,14 @@ fn changes_list(outgoing: Option<&Config>, config: &Config) -> bool {
 
 /// The node configuration that was last in force in this state directory, if it is known.
 pub fn saved_config(state: &Path, hostname: Option<&str>) -> Option<Config> {
-    Config::parse(&read(&state.join("electorate")).ok()?.1?, "the saved configuration", hostname).ok()
+    parse_saved(&read(&state.join("electorate")).ok()?.1?, hostname).ok()
+}
+
+/// Whether this node has the profile `guest` in force, or was changing to this very configuration with that profile.
+pub fn has_been_guest(config: &Config) -> bool {
+    let Ok((record, copy)) = read(&config.cluster().state().join("electorate")) else { return false };
+    let in_force = copy.and_then(|text| parse_saved(&text, Some(config.own().name())).ok());
+    !record.is_change(&electorate_of(config)) || in_force.is_some_and(|in_force| in_force.is_guest())
 }
 
 /// How votes are counted by a configuration.
@@ -201,7 +209,7 @@ impl Kept {
         let path = config.cluster().state().join("electorate");
         let (found, copy) = read(&path)?;
         let next = electorate_of(config);
-        let known = copy.as_deref().map(|text| Config::parse(text, "the saved configuration", hostname));
+        let known = copy.as_deref().map(|text| parse_saved(text, hostname));
         let known = known.transpose();
         let copied = known.as_ref().ok().and_then(Option::as_ref);
         let record = start(found.clone(), &next, config, copied, &path)?;

@@ -119,6 +119,8 @@ pub struct Book {
     skipped: [AtomicU64; LINKS_MAX],
     lateness: [Mutex<Histogram>; LINKS_MAX],
     last_beat_ns: AtomicU64,
+    /// See [`Self::take_latest_ns`].
+    latest_ns: AtomicU64,
 }
 
 impl Default for Book {
@@ -131,6 +133,7 @@ impl Default for Book {
             skipped: [const { AtomicU64::new(0) }; LINKS_MAX],
             lateness: [const { Mutex::new(Histogram::EMPTY) }; LINKS_MAX],
             last_beat_ns: AtomicU64::new(0),
+            latest_ns: AtomicU64::new(0),
         }
     }
 }
@@ -150,6 +153,7 @@ impl Book {
         let link = usize::from(link) % LINKS_MAX;
         self.skipped[link].fetch_add(skipped, Ordering::Relaxed);
         self.last_beat_ns.store(boot_ns(), Ordering::Relaxed);
+        self.latest_ns.fetch_max(late_ns, Ordering::Relaxed);
         // Held for the length of a copy by whoever shows it, and longer where that thread stands still: a beat waits for
         // nobody, and goes unrecorded.
         match self.lateness[link].try_lock() {
@@ -157,6 +161,11 @@ impl Book {
             Err(TryLockError::Poisoned(lateness)) => lateness.into_inner().record(late_ns),
             Err(TryLockError::WouldBlock) => {}
         }
+    }
+
+    /// The most that any beat was late since the last call.
+    pub fn take_latest_ns(&self) -> u64 {
+        self.latest_ns.swap(0, Ordering::Relaxed)
     }
 
     /// When any link has last had a beat.

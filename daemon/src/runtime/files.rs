@@ -13,6 +13,7 @@ use ringbeat_core::node::supervisor::{self, PreviousConfig, WatchdogConfig};
 
 use super::NodeInfo;
 use crate::configuration::agreed::{config_id, digest_of};
+use crate::configuration::guest::guest_config;
 use crate::disk::electorate::{Kept, address_positions};
 use crate::disk::reserve::Reserve;
 use crate::disk::standing::KeptStanding;
@@ -116,6 +117,7 @@ impl StateFiles {
             },
             membership,
             blip_timeout_ns: config.blip_timeout_ns(),
+            guest: guest_config(config),
             has_ungated_clients: config.corosync().is_some() && !config.quorum().two_node,
             watchdog: WatchdogConfig {
                 has_device: config.cluster().watchdog().is_some(),

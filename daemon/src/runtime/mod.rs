@@ -10,6 +10,7 @@ mod events;
 mod faults;
 mod files;
 mod floating;
+mod guest;
 mod kernel;
 mod keys;
 mod links;
@@ -207,6 +208,7 @@ impl Runtime {
             keys: keys.held(),
             store,
             recovery,
+            pauses: guest::read_pauses(config.cluster().state()),
             may_presume: info.may_presume,
             is_holder: info.is_holder,
             armed_watchdog: watchdog.left_armed(),
@@ -280,6 +282,7 @@ impl Runtime {
             self.now_ns = boot_ns();
             self.kernel.plane.beat(self.now_ns);
             self.stall_watch.note_round(self.now_ns);
+            self.read_clocks();
             self.take_all();
             let is_asked = self.threads.stop.take() | self.is_restart_due();
             if self.threads.pacemaker.stop_first(is_asked) {
@@ -362,6 +365,7 @@ impl Runtime {
             self.watch_faults();
             self.continue_rotation();
             self.follow_version();
+            self.follow_guest_profile();
             self.threads.stop.set_status(|| self.unit_status());
         }
     }
@@ -510,6 +514,7 @@ impl Runtime {
                 );
             }
             Output::Silence { from_ns, until_ns } => self.events.tell_silence(from_ns, until_ns),
+            Output::Pause(output) => self.store_or_log_pause(&output),
             Output::Stopping => self.events.tell_own(Event::DaemonStopping),
             Output::Exit { is_graceful } => self.exit = Some(is_graceful),
             Output::Replication(message) => self.threads.ring.send(RingMessage::Node(message)),

@@ -10,7 +10,7 @@ use ringbeat_core::node::reload::{NodeSettings, RunningNode};
 
 use super::Runtime;
 use super::floating::configured;
-use crate::configuration::agreed::{config_id, config_id_at, digest_of, version_of};
+use crate::configuration::agreed::{config_id, config_id_at, config_id_with, digest_of, version_of};
 use crate::disk::electorate::{Kept, renumbered};
 use crate::failover::roster_of;
 use crate::messages::{Reload, ReloadFailure, RingMessage};
@@ -143,7 +143,7 @@ impl Runtime {
 fn settings(config: &Config) -> NodeSettings {
     NodeSettings {
         id: digest_of(config_id(config)),
-        content_id: digest_of(config_id_at(config, 0)),
+        content_id: digest_of(config_id_with(config, 0, 0)),
         own: config.own().slot(),
         roster: roster_of(config),
         is_provisional: config.quorum().provisional,

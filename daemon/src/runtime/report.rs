@@ -121,7 +121,8 @@ fn sample(runtime: &Runtime) -> NodeSample {
             .collect(),
         membership: MembershipFacts::new(runtime.supervisor.membership(), addresses, timeout_us, |slot| {
             name(runtime, slot)
-        }),
+        })
+        .with_pause_wait(status.pause_wait.as_ref()),
         status,
         view_faults: runtime.view_faults(),
         quorum: runtime.quorum_report(),
@@ -193,6 +194,7 @@ fn status(runtime: &Runtime) -> Status {
         client_network_faults: client_networks::faults(&runtime.floating, |slot| {
             runtime.events.name_of(slot)
         }),
+        pause_wait: ringbeat_failover_node::pauses::report(&runtime.supervisor, |slot| name(runtime, slot)),
         ring: runtime.threads.ring.report(),
         warnings,
         pins: runtime.info.pins.as_ref().map(|pins| pins.folder().display().to_string()),

@@ -41,6 +41,7 @@ mod full_disk;
 mod gateways;
 mod grace;
 mod groups;
+mod guests;
 mod headline;
 mod heirs;
 mod history;
@@ -314,6 +315,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         fencing::TESTS,
         unfencing::TESTS,
         grace::TESTS,
+        guests::TESTS,
         two_nodes::TESTS,
         survivor::TESTS,
         restarts::TESTS,

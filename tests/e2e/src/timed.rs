@@ -18,6 +18,7 @@ const GROUPS: &[&str] = &[
     "freezing",
     "gateways",
     "grace",
+    "guests",
     "heirs",
     "hostile",
     "links",

@@ -4,6 +4,7 @@ use ringbeat_config::Config;
 use ringbeat_control::{ClusterSnapshot, HealthLevel, MemberState, NodeSnapshot, PeerStanding, Problem};
 use ringbeat_health::{FaultKind, FaultScope};
 
+use super::pauses::pause_finding;
 use super::reachability::{isolation, ports, ring_ports, slow_link};
 use super::{Finding, Health};
 use crate::snapshot::cut_off_peer;
@@ -21,6 +22,7 @@ pub fn cluster_findings(snapshot: &ClusterSnapshot, config: Option<&Config>) -> 
         snapshot.problems.iter().chain(&snapshot.notices).filter(|it| !is_shown_elsewhere(snapshot, it));
     findings.extend(listed.map(|problem| of_problem(snapshot, problem, &ring)));
     findings.extend(resource_details(snapshot).take(RESOURCES_MAX));
+    findings.extend(pause_finding(&snapshot.status));
     let resources = snapshot.failover.resources.len() + snapshot.failover.resources_omitted as usize;
     for (check, found) in [
         ("quorum", "the cluster has quorum".to_owned()),

@@ -10,6 +10,7 @@ mod kernel;
 mod login_sessions;
 mod node;
 mod nodes;
+mod pauses;
 mod placement;
 mod reachability;
 mod readiness;

@@ -91,8 +91,11 @@ impl NodeCheck {
         format!("Ringbeat {}, link_mode {}{links}", self.status.version, self.status.ring.link_mode)
     }
 
-    /// A stall of half a deadline leaves little margin.
+    /// A stall of half a deadline leaves little margin, unless failovers adapt to it.
     fn stalls(&self) -> Option<Finding> {
+        if self.status.pause_wait.is_some() {
+            return None;
+        }
         let deadline_us = self.links.iter().map(|link| link.deadline_us).min()? as f64;
         let longest_us = self
             .links

@@ -1,5 +1,6 @@
 //! Compares the cluster after a loss with the cluster as it is, and names the cause of each outage.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,8 @@ type Service = BTreeMap<(String, Option<u32>), (Role, BTreeSet<String>)>;
 pub struct Forecaster<'a> {
     desired: &'a Desired,
     index: ResourceIndex<'a>,
+    /// With the grace period that the coordinator applies.
+    planned: Cow<'a, Desired>,
     facts: &'a StandbyFacts,
     membership: &'a MembershipFacts,
     /// The status once the actions that are due have been carried out.
@@ -43,12 +46,16 @@ impl<'a> Forecaster<'a> {
         membership: &'a MembershipFacts,
     ) -> Self {
         let settled = Rehearsal::new(desired, facts, status.clone()).finish().status;
-        Self { desired, index: ResourceIndex::new(desired), facts, membership, settled }
+        let mut planned: Cow<'a, Desired> = Cow::Borrowed(desired);
+        if membership.extra_grace_ms != 0 {
+            planned.to_mut().cluster.extend_grace(membership.extra_grace_ms);
+        }
+        Self { desired, index: ResourceIndex::new(desired), planned, facts, membership, settled }
     }
 
     /// What this loss would do.
     pub fn forecast(&self, loss: &QuorumAfterLoss) -> LossForecast {
-        let after = Rehearsal::new(self.desired, self.facts, self.settled.clone());
+        let after = Rehearsal::new(&self.planned, self.facts, self.settled.clone());
         let after = after.without(loss, self.membership.is_two_node).finish();
         let mut outcomes: BTreeMap<LossOutcome, Vec<String>> = BTreeMap::new();
         for (name, outcome) in

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_cluster::membership::Membership;
 use ringbeat_cluster::membership::choice::bits;
-use ringbeat_control::{FenceDeviceReport, ServiceRestarts};
+use ringbeat_control::{FenceDeviceReport, PauseWaitReport, ServiceRestarts};
 use ringbeat_core::node::admin::takeover::EngineState;
 use ringbeat_health::Fault;
 
@@ -64,6 +64,8 @@ pub struct MembershipFacts {
     pub is_two_node: bool,
     /// From a loss until it is detected and the node's lease is over.
     pub detection_ms: u64,
+    /// What the profile adds to the grace period.
+    pub extra_grace_ms: u64,
 }
 
 /// The quorum of the members that remain.
@@ -124,6 +126,18 @@ impl MembershipFacts {
             addresses: addresses.collect(),
             is_two_node: quorum.rule().two_node,
             detection_ms: timeout_us.max(u64::from(view.lease_us()) * 5 / 4).div_ceil(1000),
+            extra_grace_ms: 0,
+        }
+    }
+
+    /// Adds the waits of the profile `guest`.
+    #[must_use]
+    pub fn with_pause_wait(self, wait: Option<&PauseWaitReport>) -> Self {
+        let Some(wait) = wait else { return self };
+        Self {
+            detection_ms: self.detection_ms.max(wait.wait_ms.into()),
+            extra_grace_ms: wait.extra_grace_ms,
+            ..self
         }
     }
 }

@@ -287,7 +287,9 @@ fn is_takeover_step(record: &EventRecord, node: &str) -> bool {
         Event::Announce { grant_wait_us } => *grant_wait_us > 0,
         Event::QuorumLost { .. } | Event::LeaseLost | Event::LeaseGained | Event::SoleSurvivor { .. } => true,
         Event::Ordered { .. } => dispatches_fencing(record, node),
-        Event::Fenced | Event::FencingFailed { .. } => record.node.as_deref() == Some(node),
+        Event::FailoverWaits { .. } | Event::Fenced | Event::FencingFailed { .. } => {
+            record.node.as_deref() == Some(node)
+        }
         _ => false,
     }
 }

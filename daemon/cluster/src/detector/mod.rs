@@ -9,6 +9,7 @@
 //! * "Stalled", "leaving" and "hand-over" are the word of the newest frame, on whatever link.
 //! * A link that came back counts after damping; one never lost in this life of the peer counts at once. Flaps lengthen
 //!   the damping only while the peer is up on another link.
+//! * A peer that was only paused counts at once too: its links have not failed.
 //! * An own link that is down accuses nobody; with all of them down a node is alone and accuses nobody at all. A peer
 //!   that was heard through the lost link only gets a deadline on the others: it may be this node that is going dark,
 //!   link by link.
@@ -66,6 +67,13 @@ pub enum Input {
         previous: Option<u64>,
         /// A reading of the clock after the reset: the timer's events before it are of the old life.
         stamp_ns: u64,
+    },
+    /// The peer's silence is taken for a pause of its machine or of this one, so its links are not damped for a while.
+    Paused {
+        /// The peer.
+        slot: u8,
+        /// Until when.
+        until_ns: u64,
     },
     /// `next_timeout()` has come, and nothing else is waiting.
     Timeout,
@@ -291,6 +299,11 @@ impl Detector {
             Input::Accepted { slot, incarnation, previous, stamp_ns } => {
                 if let Some(peer) = self.peers.get_mut(usize::from(slot)).and_then(Option::as_mut) {
                     peer.accepted(incarnation, previous, stamp_ns, &self.links, &mut self.book);
+                }
+            }
+            Input::Paused { slot, until_ns } => {
+                if let Some(peer) = self.peers.get_mut(usize::from(slot)).and_then(Option::as_mut) {
+                    peer.paused(until_ns, now_ns, &self.links, &mut self.book);
                 }
             }
             Input::Timeout => self.timeout(now_ns),

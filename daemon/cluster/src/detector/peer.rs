@@ -47,6 +47,8 @@ pub(super) struct Peer {
     is_given_heard: bool,
     /// Heard nowhere, for less than the blip timeout.
     is_in_blip: bool,
+    /// See [`Input::Paused`](super::Input::Paused).
+    undamped_until_ns: u64,
 }
 
 impl Peer {
@@ -61,6 +63,7 @@ impl Peer {
             is_told_down: false,
             is_given_heard: false,
             is_in_blip: false,
+            undamped_until_ns: 0,
         }
     }
 
@@ -215,6 +218,20 @@ impl Peer {
         self.give_heard(book);
     }
 
+    /// Ends the damping of all edges, and begins none before `until_ns`.
+    pub(super) fn paused(&mut self, until_ns: u64, now_ns: u64, links: &[OwnLink], book: &mut Book) {
+        if book.mutation == Mutation::PausedHeldDown {
+            return;
+        }
+        self.undamped_until_ns = self.undamped_until_ns.max(until_ns);
+        for at in 0..self.edges.len() {
+            if self.edges[at].state == EdgeState::Damped {
+                self.rise(at, UpCause::Recovered, now_ns, links, book);
+            }
+        }
+        self.listen(false, now_ns, links, book);
+    }
+
     /// The timer of the edge `at` has run out.
     pub(super) fn edge_due(&mut self, at: usize, now_ns: u64, links: &[OwnLink], book: &mut Book) {
         match self.edges[at].state {
@@ -288,6 +305,8 @@ impl Peer {
             EdgeState::Unknown | EdgeState::Down => {
                 if !self.edges[at].is_tried {
                     self.rise(at, UpCause::First, stamp_ns, links, book);
+                } else if stamp_ns < self.undamped_until_ns {
+                    self.rise(at, UpCause::Recovered, stamp_ns, links, book);
                 } else if book.mutation == Mutation::DampingSkipped {
                     self.rise(at, UpCause::Damped, stamp_ns, links, book);
                 } else {

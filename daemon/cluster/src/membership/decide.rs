@@ -97,6 +97,7 @@ impl Membership {
         if self.waits_for_company()
             || self.awaits_slower_peer(now_ns)
             || self.awaits_restart(self.choice, now_ns)
+            || self.awaits_pause(self.choice, now_ns)
         {
             return;
         }
@@ -254,7 +255,10 @@ impl Membership {
             self.wish(best.view.epoch);
             return;
         }
-        if self.awaits_restart(best.view.members, now_ns) || self.defers(best, now_ns) {
+        if self.awaits_restart(best.view.members, now_ns)
+            || self.awaits_pause(best.view.members, now_ns)
+            || self.defers(best, now_ns)
+        {
             return;
         }
         self.announce(best);

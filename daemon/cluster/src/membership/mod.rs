@@ -34,6 +34,7 @@ pub mod joint;
 mod lost;
 pub mod message;
 mod overlap;
+mod pause_wait;
 mod peers;
 mod recovery;
 mod reload;
@@ -62,6 +63,7 @@ use self::joint::Change;
 use self::lost::LostRing;
 pub use self::message::{Announcement, NOBODY, Owners};
 pub use self::overlap::VoterOverlap;
+use self::pause_wait::PauseWait;
 use self::peers::{Burst, Peer};
 pub use self::recovery::RecoveryMark;
 pub use self::reload::{ReloadError, ViewTerms};
@@ -143,6 +145,7 @@ pub struct Membership {
     /// Those whose restart has just ended, and the time by which they have missed a node that was lost during it.
     restarted: (u64, u64),
     restart_wait: RestartWait,
+    pause_wait: PauseWait,
     /// Since when the next view would have an epoch that is not on disk.
     starved_since_ns: Option<u64>,
     told_differs: u64,
@@ -248,6 +251,7 @@ impl Membership {
             restarting: 0,
             restarted: (0, 0),
             restart_wait: RestartWait::default(),
+            pause_wait: PauseWait::default(),
             starved_since_ns: None,
             told_differs: 0,
             exclusion: Exclusion::NEW,
@@ -388,7 +392,7 @@ impl Membership {
         ];
         let times = times.into_iter().chain(self.lost.again_ns()).chain(self.quorum.next_timeout());
         let times = times.chain(self.ring_check.next_timeout()).chain(self.newcomers_wait_ns);
-        let times = times.chain(self.exclusion.next_timeout());
+        let times = times.chain(self.exclusion.next_timeout()).chain(self.pause_wait.timeouts());
         let change = self.underway.as_ref().and_then(Change::timeout);
         for at in times.chain(self.company_timeouts()).chain(self.confirmation.timeout()).chain(change) {
             if at > self.looked_ns {
@@ -482,6 +486,7 @@ impl Membership {
             return;
         }
         self.await_incarnation(slot, now_ns);
+        self.pause_wait.cancel(slot);
         self.lives[at] = incarnation;
         self.latest[at] = (incarnation >> 32) as u32;
         self.choice_is_old = true;

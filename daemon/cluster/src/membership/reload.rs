@@ -88,7 +88,7 @@ pub enum ReloadError {
 impl Membership {
     /// Whether the configuration with this id may replace the present one.
     ///
-    /// `is_renumbered`: only its version differs, so a node that has not joined yet keeps its voters.
+    /// `is_renumbered`: only its version or its lease length differs, so a node that has not joined yet keeps its voters.
     pub fn check_reload(&self, config_version: u64, is_renumbered: bool) -> Result<(), ReloadError> {
         if config_version == self.config.config_version {
             return Ok(());
@@ -134,6 +134,11 @@ impl Membership {
             self.underway.as_ref().map_or((self.confirmation.word(), 0), |it| (it.word(), it.incoming()));
         let id = self.underway.as_ref().map_or(self.config.config_version as u32, Change::config);
         self.change(|row| (row.config, (row.electorate, row.incoming)) = (id, words));
+        if !self.is_confirmed() {
+            // It has announced no view, so no lease of the former length exists.
+            let lease_us = self.config.lease_us;
+            self.change(|row| row.lease_us = lease_us);
+        }
     }
 
     /// Sets the times that follow from the links' timing, in ns.

@@ -124,6 +124,7 @@ impl Membership {
 
     /// An incarnation of a peer has closed its gates for good.
     pub(super) fn peer_ended(&mut self, slot: u8, incarnation: u64) {
+        self.pause_wait.cancel(slot);
         if !self.leaving && self.partner() == Some(slot) && self.lives[usize::from(slot)] == incarnation {
             self.survivor.ended = Some(incarnation);
             self.report_outlived();

@@ -91,6 +91,14 @@ impl Display for Message<'_> {
             Event::PeerHandover => write!(f, "{node} began a graceful restart"),
             Event::PeerHandoverDone => write!(f, "{node} completed its graceful restart"),
             Event::PeerRestarted { .. } => write!(f, "the daemon on {node} was restarted"),
+            Event::NodePaused { ms } => write!(f, "{node} was paused for {ms} ms"),
+            Event::FailoverWaits { wait_ms, pause } => {
+                write!(f, "the failover waits until {node} has been silent for {wait_ms} ms, because ")?;
+                match pause {
+                    Some(pause) => write!(f, "{} was once paused for {} ms", pause.node, pause.ms),
+                    None => f.write_str("this hypervisor is known for long pauses"),
+                }
+            }
             Event::DuplicateSelf => f.write_str(
                 "another machine uses this node's id; stop that machine, then restart the daemon here",
             ),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::message::Message;
 pub use self::script::ScriptEvent;
+use crate::PauseReport;
 
 /// The log level of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +44,7 @@ pub struct EventKind {
 pub enum LinkUpCause {
     /// The first heartbeat since the peer started.
     First,
-    /// It was late, and answered before it counted as down.
+    /// It was late, and answered before it counted as down; or one of the two nodes was paused.
     Recovered,
     /// It was down, and has been stable for the damping period.
     Damped,
@@ -175,6 +176,10 @@ events! {
         "The peer completed its graceful restart.", "";
     PeerRestarted { previous: String } = "peer_restarted", Info,
         "The peer's daemon has a new incarnation.", "If the restart was not planned, read the peer's log.";
+    NodePaused { ms: u32 } = "node_paused", Info,
+        "With the profile `guest`: this node or its daemon did not run for 250 ms or more, as in a live migration.", "";
+    FailoverWaits { wait_ms: u32, pause: Option<PauseReport> } = "failover_waits", Info,
+        "The silent peer holds resources, and stays a member until the wait is over, because it may only be paused.", "";
     DuplicateSelf = "duplicate_self", Warning,
         "Another machine uses this node's id. This node leaves the cluster.", "Stop the wrong machine and restart the right one.";
     DuplicatePeer { superseded: String } = "duplicate_peer", Warning,

@@ -19,6 +19,8 @@ impl Event {
             Self::PeerRestarted { previous } | Self::IncarnationRolledBack { previous } => {
                 format!("after {previous}")
             }
+            Self::NodePaused { ms } => format!("{ms} ms"),
+            Self::FailoverWaits { wait_ms, .. } => format!("{wait_ms} ms"),
             Self::DuplicateSelf => {
                 "another machine runs with this node's id; this one takes no part until it is restarted"
                     .to_owned()

@@ -7,6 +7,7 @@ mod failover;
 mod keys;
 mod link;
 mod measure;
+mod pause;
 mod peers;
 mod quorum;
 mod readiness;
@@ -30,6 +31,7 @@ pub use failover::{
 pub use keys::{KeyStep, KeysReport, NodeKeys};
 pub use link::{EdgeReport, EdgeState, LinkReport, LinkState, Mode, Quantiles};
 pub use measure::{HistorySpan, MeasureRequest, ProbeOrder};
+pub use pause::{PauseReport, PauseWaitReport};
 pub use peers::{PeerLink, PeerReport};
 pub use quorum::{QuorumChange, QuorumNode, QuorumReport};
 pub use readiness::{DrillRecord, LossEffect, LossForecast, LossOutcome, ServiceRestarts};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::RingState;
+use super::{PauseWaitReport, RingState};
 
 /// The answer to [`Request::Status`](crate::Request::Status).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +64,9 @@ pub struct Status {
     /// The faults of client networks, on this node and on those that it hears.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub client_network_faults: Vec<ClientNetworkFault>,
+    /// With the profile `guest`: how long a failover waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_wait: Option<PauseWaitReport>,
     /// The ordered ring.
     #[serde(default)]
     pub ring: RingReport,

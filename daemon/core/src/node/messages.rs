@@ -62,6 +62,8 @@ pub enum ToSupervisor {
     Recover(u64),
     /// The same where these members need no recovery.
     CancelWait(u64),
+    /// An administrator has cleaned up: the pauses of this node, or of all, no longer count.
+    ForgetPauses(Option<u8>),
     /// All members have granted a benchmark's silence. There is exactly one [`ToController::SilenceEnded`] for it.
     Silence(SilenceOrder),
 }
@@ -173,6 +175,8 @@ pub struct ViewStatus {
     pub gaps: u32,
     /// The longest failure detection timeout, in ns.
     pub timeout_ns: u64,
+    /// What the profile adds to the grace period, in ms.
+    pub extra_grace_ms: u64,
 }
 
 /// What the controller needs of the watchdog.

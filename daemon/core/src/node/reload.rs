@@ -19,7 +19,7 @@ const RETRY_NS: u64 = 10_000_000;
 pub struct NodeSettings {
     /// Its id, as views carry it.
     pub id: u32,
-    /// The id that it would have at a fixed version.
+    /// The id that it would have at a fixed version and length of the lease.
     pub content_id: u32,
     /// This node's slot.
     pub own: u8,

@@ -37,11 +37,13 @@ pub enum DurableFile {
     NodeList,
     /// The last addresses of host names.
     Hosts,
+    /// The longest pauses of virtual machines.
+    Pauses,
 }
 
 impl DurableFile {
     /// Every file, those that membership needs first.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Views,
         Self::Incarnation,
         Self::Electorate,
@@ -52,6 +54,7 @@ impl DurableFile {
         Self::CorosyncConf,
         Self::NodeList,
         Self::Hosts,
+        Self::Pauses,
         Self::Store,
     ];
 
@@ -69,6 +72,7 @@ impl DurableFile {
             Self::CorosyncConf => "corosync.toml",
             Self::NodeList => "nodes.toml",
             Self::Hosts => "hosts",
+            Self::Pauses => "pauses",
         }
     }
 
@@ -83,12 +87,13 @@ impl DurableFile {
             }
             Self::Electorate | Self::CorosyncConf | Self::NodeList | Self::Hosts => 64 << 10,
             Self::Absent => 256 << 10,
+            Self::Pauses => 4 << 10,
         }
     }
 
     /// Whether only some node configurations use it. Its space is reserved once it exists.
     pub const fn is_optional(self) -> bool {
-        matches!(self, Self::CorosyncConf | Self::NodeList | Self::Hosts)
+        matches!(self, Self::CorosyncConf | Self::NodeList | Self::Hosts | Self::Pauses)
     }
 }
 

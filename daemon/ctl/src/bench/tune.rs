@@ -326,7 +326,12 @@ fn text(report: &TuneReport, screen: Screen) -> String {
     if report.interrupted {
         text.push_str("Interrupted: these are the results so far.\n");
     }
+    let is_guest: bool = report.links.iter().any(|link| link.configured == Profile::Guest.name());
     text + &match recommend(&report.timeouts) {
+        // A fixed timeout that is no shorter would lose the wait.
+        Some(timing) if is_guest && timing.timeout() >= Timing::from(Profile::Guest).timeout() => {
+            "Recommended: keep the profile guest. It waits longer only for a node that pauses.\n".to_owned()
+        }
         Some(timing) => format!(
             "Recommended: {}\nFirst run this on every node under peak load, and take the longest timeout.\n",
             timing.command()
@@ -342,10 +347,10 @@ mod tests {
     #[test]
     fn only_the_next_faster_profile_is_near() {
         let near = |interval_us| Profile::ALL.map(|profile| is_near(interval_us, profile.into()));
-        assert_eq!(near(400_000), [false, false, true, true]);
-        assert_eq!(near(100_000), [false, false, true, true]);
-        assert_eq!(near(5000), [false, true, true, true]);
-        assert_eq!(near(1000), [true; 4]);
+        assert_eq!(near(400_000), [false, false, true, true, true]);
+        assert_eq!(near(100_000), [false, false, true, true, true]);
+        assert_eq!(near(5000), [false, true, true, true, true]);
+        assert_eq!(near(1000), [true; 5]);
     }
 
     #[test]
@@ -370,7 +375,8 @@ mod tests {
                 objection: failing.contains(&it).then_some(""),
                 ..ProfileResult::empty(it.into())
             };
-            recommend(&Profile::ALL.map(result)).and_then(Timing::profile)
+            let tested = [Profile::Metal, Profile::Fast, Profile::Lan, Profile::Wan];
+            recommend(&tested.map(result)).and_then(Timing::profile)
         };
         assert_eq!(failing(&[]), Some(Profile::Metal));
         assert_eq!(failing(&[Profile::Fast]), Some(Profile::Lan));

@@ -49,6 +49,7 @@ pub(crate) fn status() -> Status {
         warnings: Vec::new(),
         pins: Some("/sys/fs/bpf/ringbeat/demo/1".to_owned()),
         adopted: Some("planned restart, incarnation kept".to_owned()),
+        pause_wait: None,
     }
 }
 
@@ -132,6 +133,7 @@ pub(super) fn status_degraded() -> Status {
         ],
         pins: None,
         adopted: None,
+        pause_wait: None,
         ..status()
     }
 }

@@ -1,22 +1,11 @@
 //! Generates ringbeat.toml, one text for all nodes. Pure.
 
-use std::time::Duration;
-
 use ringbeat_config::{NodeAddress, Port, Timing};
 use toml::Value;
 
 use super::links::PlannedLink;
 use super::options::SetupOptions;
 use super::survey::NodeFacts;
-
-/// A host that delays heartbeats also stalls the daemon, and for longer.
-const TIMEOUTS_PER_STALL: u32 = 10;
-const STALL_LEAST: Duration = Duration::from_secs(1);
-
-/// The `daemon_stall_ms` that suits a timeout.
-pub(super) fn daemon_stall_ms(timeout: Duration) -> u32 {
-    u32::try_from(STALL_LEAST.max(timeout * TIMEOUTS_PER_STALL).as_millis()).unwrap_or(u32::MAX)
-}
 
 /// The ring's `token_ms` is left out: its default is ten times the timeout.
 pub(super) fn generate(
@@ -31,8 +20,8 @@ pub(super) fn generate(
         format!("\n[cluster]\nname = {}", Value::from(options.name.as_str())),
         "version = 1".to_owned(),
     ];
-    if let Some(timing) = timing {
-        lines.push(format!("daemon_stall_ms = {}", daemon_stall_ms(timing.timeout())));
+    if let Some(timing) = timing.filter(|timing| !timing.is_guest) {
+        lines.push(format!("daemon_stall_ms = {}", timing.daemon_stall_ms()));
     }
     if options.two_node {
         lines.push("\n[quorum]\ntwo_node = true".to_owned());
@@ -42,7 +31,10 @@ pub(super) fn generate(
         lines.extend(link.interface().map(|name| format!("interface = {}", Value::from(name))));
         lines.extend(link.network().map(|network| format!("network = \"{network}\"")));
         lines.push(match timing {
-            Some(Timing { interval_us, count }) => format!("interval_us = {interval_us}\ncount = {count}"),
+            Some(timing) if timing.is_guest => format!("profile = \"{timing}\""),
+            Some(Timing { interval_us, count, .. }) => {
+                format!("interval_us = {interval_us}\ncount = {count}")
+            }
             None => format!("profile = \"{}\"", options.profile().name()),
         });
         // A subnet that was merely found may carry storage traffic.

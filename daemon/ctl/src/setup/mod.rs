@@ -130,7 +130,7 @@ fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure
     output.narrate(|screen| format!("\n{}", plan.render(screen)));
     let is_new = options.directory.is_none() && plan.changes_nodes();
     if is_new
-        && options.profile.is_some()
+        && options.profile.is_some_and(|profile| profile != ringbeat_config::Profile::Guest)
         && output.is_text()
         && let Some(advice) = stalls::measure(&mut shells, plan.timeout.as_micros() as u64)?
     {

@@ -121,7 +121,7 @@ pub(crate) struct SetupOptions {
     /// Heartbeat network, by CIDR or interface name; up to 8 times [default: all unused ports and shared subnets].
     #[arg(long = "link", value_name = "NETWORK|INTERFACE")]
     pub(super) links: Vec<LinkSelector>,
-    /// Heartbeat timing: metal, fast, lan or wan [default: lan; 2s in a guest; more for a bond].
+    /// Heartbeat timing: metal, fast, lan, wan or guest [default: lan; guest in a virtual machine; more for a bond].
     #[arg(long, value_parser = profile)]
     pub(super) profile: Option<Profile>,
     /// Failure detection timeout, 2s at most; `cluster timeout` changes it later.
@@ -246,7 +246,10 @@ impl SetupOptions {
 }
 
 fn profile(text: &str) -> Result<Profile, &'static str> {
-    Profile::ALL.into_iter().find(|profile| profile.name() == text).ok_or("use metal, fast, lan or wan")
+    Profile::ALL
+        .into_iter()
+        .find(|profile| profile.name() == text)
+        .ok_or("use metal, fast, lan, wan or guest")
 }
 
 fn detection_timeout(text: &str) -> Result<Duration, String> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringbeat_config::Timing;
+use ringbeat_config::{Profile, Timing};
 
 use super::links::PlannedLink;
 use super::options::SetupOptions;
@@ -10,8 +10,8 @@ use super::survey::{ExistingConfig, NodeFacts};
 use super::{bonds, config_text};
 use crate::table::one_line;
 
-/// It covers the stalls of a busy host, a backup's snapshot and most live migrations.
-const GUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// For guests on a bond that is slower than the profile `guest`. Release 0.5.0 gave it to all guests.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct TimeoutChoice {
     /// None for the profile of the arguments.
@@ -28,11 +28,18 @@ impl TimeoutChoice {
             nodes.iter().filter(|node| node.is_guest).map(|node| node.name.as_str()).collect();
         let is_named: bool = options.timeout.is_some() || options.profile.is_some();
         let for_bond: Option<Duration> = bond.as_ref().map(bonds::timeout);
-        let (wanted, earlier): (Option<Duration>, Vec<Option<Duration>>) = if is_named {
-            (options.timeout, vec![options.timeout])
+        let (guest, longest): (Timing, Timing) = (Profile::Guest.into(), Timing::dividing(LONGEST_TIMEOUT));
+        let wanted: Option<Timing> = match for_bond {
+            _ if is_named => options.timeout.map(Timing::dividing),
+            _ if guests.is_empty() => for_bond.map(Timing::dividing),
+            Some(timeout) if timeout > guest.timeout() => Some(longest),
+            _ => Some(guest),
+        };
+        let earlier: Vec<Option<Timing>> = if is_named {
+            vec![options.timeout.map(in_five_intervals)]
         } else {
-            let wanted = if guests.is_empty() { for_bond } else { Some(GUEST_TIMEOUT) };
-            (wanted, vec![None, for_bond, bond.as_ref().map(bonds::timeout_without_carrier)])
+            let without_carrier: Option<Duration> = bond.as_ref().map(bonds::timeout_without_carrier);
+            vec![None, for_bond.map(in_five_intervals), without_carrier.map(in_five_intervals), Some(longest)]
         };
 
         // A repeated setup must not refuse the file that an earlier release wrote for the same arguments.
@@ -41,12 +48,11 @@ impl TimeoutChoice {
             let file = ExistingConfig::parse(Some(text.as_bytes()));
             nodes.iter().any(|node| node.config == file)
         };
-        let written = earlier.into_iter().map(|timeout| timeout.map(in_five_intervals)).find(is_written);
-        let timing: Option<Timing> = written.unwrap_or(wanted.map(Timing::dividing));
+        let timing: Option<Timing> = earlier.into_iter().find(is_written).unwrap_or(wanted);
 
         let timeout: Duration = timing.map_or(options.asked_timeout(), Timing::timeout);
         let mut notes: Vec<String> = Vec::new();
-        if !is_named && !guests.is_empty() && timeout == GUEST_TIMEOUT {
+        if timing == Some(guest) {
             notes.push(guest_note(&guests, nodes.len()));
         }
         if let Some(bond) = bond {
@@ -63,7 +69,7 @@ impl TimeoutChoice {
 
 /// The timing of releases before 0.5.0.
 fn in_five_intervals(timeout: Duration) -> Timing {
-    Timing { interval_us: u32::try_from(timeout.as_micros() / 5).unwrap_or(u32::MAX), count: 5 }
+    Timing::new(u32::try_from(timeout.as_micros() / 5).unwrap_or(u32::MAX), 5)
 }
 
 fn guest_note(guests: &[&str], node_count: usize) -> String {
@@ -73,7 +79,7 @@ fn guest_note(guests: &[&str], node_count: usize) -> String {
         _ => format!("{} are virtual machines", guests.join(", ")),
     };
     format!(
-        "{who}, so the timeout is 2 s, and short stalls of a host move nothing. A reboot or a dead process does not wait \
-         for the timeout. Give --timeout to choose another."
+        "{who}, so the profile is guest: the timeout is 500 ms, and failovers wait longer once a node has been paused for \
+         longer. Give --timeout to choose a fixed time."
     )
 }

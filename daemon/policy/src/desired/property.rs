@@ -108,6 +108,11 @@ impl Properties {
         let is_implied = is_two_node && self.no_quorum_policy == NoQuorumPolicy::Ignore;
         !self.stonith_enabled && self.availability_first.unwrap_or(is_implied)
     }
+
+    /// Adds what the heartbeat profile asks for. Only the planner's copy has that.
+    pub const fn extend_grace(&mut self, extra_ms: u64) {
+        self.grace_period_ms = self.grace_period_ms.saturating_add(extra_ms);
+    }
 }
 
 const GRACE_PERIOD_MS: u64 = 3000;

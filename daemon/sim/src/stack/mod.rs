@@ -10,6 +10,7 @@ mod exclusions;
 mod fencing;
 mod gateways;
 mod grace;
+mod guests;
 mod holds;
 mod layouts;
 mod leased_units;

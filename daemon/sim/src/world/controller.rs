@@ -39,6 +39,8 @@ pub(crate) enum Job {
     Committed(Arc<Entry>),
     /// An administrator's cleanup or fencing.
     Input(failover::Input),
+    /// The command `resource cleanup`, which also forgets the pauses of guests.
+    Cleanup,
     /// An administrator confirms that a node is off.
     Confirm(u8),
     Operation(AdminRequest),
@@ -99,6 +101,9 @@ impl World {
             Job::Message(message) => failover.handle(NodeInput::Message(message), now_ns),
             Job::Node(input) => failover.handle(*input, now_ns),
             Job::Input(input) => failover.controller_mut().handle(input, now_ns),
+            Job::Cleanup => {
+                _ = failover.controller_mut().request(NodeRequest::Cleanup { resource: None, slot: None });
+            }
             Job::Pending(entry) => {
                 *read_ahead = self.upper.story.read(&entry).map(|desired| (entry.version, desired))
             }

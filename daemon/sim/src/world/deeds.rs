@@ -154,7 +154,8 @@ impl World {
         self.busy_for(0);
         let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive;
         if let Some(slot) = (0..self.plan.nodes).find(lives) {
-            self.tell_failover(slot, Job::Input(Input::Cleanup { resource: None, slot: None }));
+            let of_failures = Job::Input(Input::Cleanup { resource: None, slot: None });
+            self.tell_failover(slot, if self.plan.guest.is_some() { Job::Cleanup } else { of_failures });
         }
     }
 

@@ -12,6 +12,7 @@ use ringbeat_cluster::membership::joint::Outgoing;
 use ringbeat_cluster::membership::{
     self, Membership, NodeConfig, RecoveryMark, ResourceConfig, Timing, ViewTerms,
 };
+use ringbeat_cluster::pause::PauseHistory;
 use ringbeat_cluster::quorum::Voters;
 use ringbeat_cluster::srp::{Params, Ring};
 use ringbeat_cluster::state::{self, Place, Replica, StoreRole};
@@ -50,6 +51,8 @@ pub(crate) const TOKEN_DEADLINES: u64 = 12;
 const DAMPING: Damping = Damping { min_ns: 10 * MS, max_ns: 20 * MS, memory_ns: 1000 * MS };
 const HELLO_NS: u64 = 20 * MS;
 pub(crate) const STALL_NS: u64 = 1000 * MS;
+/// The default of the profile `guest`.
+const GUEST_STALL_NS: u64 = 20_000 * MS;
 const MUTE_NS: u64 = 2000 * MS;
 /// The first and the next node configuration have 1 and 2.
 const EDITED_VERSION: u64 = 3;
@@ -84,6 +87,7 @@ pub(crate) struct Disk {
     pub(crate) life: u32,
     pub(crate) absent: StoredReport,
     pub(crate) recovery: RecoveryMark,
+    pub(crate) pauses: PauseHistory,
 }
 
 /// The shipped machines, and their mailboxes.
@@ -109,6 +113,11 @@ pub(crate) struct Daemon {
     /// When the main loop checks the interfaces next, and the lease.
     pub(crate) downcheck_ns: u64,
     pub(crate) lease_check_ns: u64,
+    /// When its next heartbeat is due on each link, and the most that one has been late since the main loop's last round.
+    pub(crate) beats_due_ns: BTreeMap<u8, u64>,
+    pub(crate) beat_late_ns: u64,
+    /// Of the last answer, by link and slot.
+    pub(crate) transits_ns: BTreeMap<(u8, u8), u64>,
     /// The incarnations whose ring frames are opened.
     pub(crate) accepted: BTreeMap<u8, u64>,
     pub(crate) orders: VecDeque<ToReplication>,
@@ -194,6 +203,7 @@ pub(crate) fn startup() -> Startup {
         keys: Held { used: 1, next: None, former: None },
         store: StoreRole::default(),
         recovery: RecoveryMark::default(),
+        pauses: PauseHistory::default(),
         may_presume: false,
         is_holder: false,
         armed_watchdog: None,
@@ -266,8 +276,8 @@ pub(crate) fn supervisor_config(
             peers: peers.clone(),
             links: links.clone(),
             absent: plan.absent,
-            daemon_stall_ns: STALL_NS,
-            damping: DAMPING,
+            daemon_stall_ns: if plan.guest.is_some() { GUEST_STALL_NS } else { STALL_NS },
+            damping: if plan.guest.is_some() { Damping::default() } else { DAMPING },
         },
         handshake: handshake::Config {
             own,
@@ -280,6 +290,7 @@ pub(crate) fn supervisor_config(
         },
         membership,
         blip_timeout_ns: 0,
+        guest: plan.guest,
         has_ungated_clients: plan.has_ungated_clients,
         watchdog: WatchdogConfig {
             is_pair: matches!(plan.votes[..], [one, other] if one == other),
@@ -306,6 +317,7 @@ impl World {
             life: 1,
             absent: StoredReport::default(),
             recovery: RecoveryMark::default(),
+            pauses: PauseHistory::default(),
         };
         let kernel = self.plane(slot, &disk, clock.at(self.now_ns));
         let node = self.node(slot, clock, kernel, disk, Found::Clean);
@@ -421,6 +433,7 @@ impl World {
         let startup = Startup {
             store,
             recovery: disk.recovery,
+            pauses: disk.pauses.clone(),
             armed_watchdog,
             may_presume: found == Found::Handover && machine.saved.may_presume,
             is_holder: found == Found::Handover && machine.saved.is_holder,
@@ -455,6 +468,9 @@ impl World {
             address_busy_ns: 0,
             downcheck_ns: 0,
             lease_check_ns: 0,
+            beats_due_ns: BTreeMap::new(),
+            beat_late_ns: 0,
+            transits_ns: BTreeMap::new(),
             accepted: BTreeMap::new(),
             orders: VecDeque::new(),
             jobs: VecDeque::new(),

@@ -6,6 +6,7 @@ use ringbeat_cluster::quorum::{Rule, TieBreaker, Voters};
 use ringbeat_common::lease::Ballot;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::margin::MarginRule;
+use ringbeat_core::node::supervisor::GuestConfig;
 
 use super::clients::ClientLayout;
 use super::strain::Strain;
@@ -147,6 +148,8 @@ pub(crate) struct Plan {
     pub(crate) failback: bool,
     /// Between two probes, by the clock of who sends them.
     pub(crate) interval_ns: u64,
+    /// The nodes have the profile `guest`, and the hold-down that ships.
+    pub(crate) guest: Option<GuestConfig>,
     /// Probes that may go unanswered, beyond the usual ones.
     pub(crate) extra_count: u64,
     /// A killed daemon's kernel has time to say so. Otherwise the next daemon may come first, as when those answers are lost.

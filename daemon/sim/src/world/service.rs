@@ -58,6 +58,10 @@ impl World {
         let (now_ns, node) = (self.local_ns(slot), &mut self.nodes[usize::from(slot)]);
         let next_ns = node.clock.true_at(now_ns + node.kernel.beat_interval_ns(link.into(), now_ns));
         if node.is_alive && !self.stands_still(slot) {
+            let node = &mut self.nodes[usize::from(slot)];
+            let due_ns: Option<u64> = node.daemon.beats_due_ns.insert(link, node.clock.at(next_ns));
+            node.daemon.beat_late_ns =
+                node.daemon.beat_late_ns.max(now_ns.saturating_sub(due_ns.unwrap_or(now_ns)));
             for peer in 0..self.plan.nodes {
                 if let Some(frame) = self.nodes[usize::from(slot)].kernel.probe(link.into(), peer, now_ns)
                     && !self.meter_probe(slot, link, peer)
@@ -83,7 +87,11 @@ impl World {
         } else if let Ok((_, answer)) = self.nodes[usize::from(slot)].kernel.receive(&frame, now_ns) {
             match answer {
                 Some(answer) => self.send_frame(slot, frame.sender(), answer),
-                None => self.observe_answer(slot, frame.sender()),
+                None => {
+                    let transit_ns: u64 = now_ns.wrapping_sub(frame.stamp());
+                    self.daemon(slot).transits_ns.insert((frame.link(), frame.sender()), transit_ns);
+                    self.observe_answer(slot, frame.sender());
+                }
             }
         }
     }

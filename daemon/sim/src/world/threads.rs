@@ -9,7 +9,7 @@ use ringbeat_common::view::View;
 use ringbeat_core::failover::inspection::health_report;
 use ringbeat_core::node::messages::{AddressState, ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::state_files::DurableFile;
-use ringbeat_core::node::supervisor::{Input, Output, ROUND_NS, ViewEvent};
+use ringbeat_core::node::supervisor::{ClockReadings, Input, Output, PauseOutput, ROUND_NS, ViewEvent};
 use ringbeat_core::node::{floating, replication};
 
 use super::controller::Job;
@@ -108,7 +108,19 @@ impl World {
         }
     }
 
+    fn read_clocks(&mut self, slot: u8) {
+        let (wall_s, daemon) = (self.wall_ns() / (1000 * MS), self.daemon(slot));
+        let transit_ns =
+            daemon.supervisor.reference_cell().and_then(|cell| daemon.transits_ns.get(&cell).copied());
+        let late_ns: u64 = std::mem::take(&mut daemon.beat_late_ns);
+        self.supervise(
+            slot,
+            Input::Clocks(ClockReadings { wall_s, late_ns, transit_ns: transit_ns.unwrap_or(0) }),
+        );
+    }
+
     pub(crate) fn main_round(&mut self, slot: u8) {
+        self.read_clocks(slot);
         let (now_ns, node) = (self.local_ns(slot), &mut self.nodes[usize::from(slot)]);
         node.kernel.latch.beat_ns = now_ns;
         let mut inputs: Vec<Input> = node.kernel.events.drain(..).map(Input::Kernel).collect();
@@ -183,6 +195,8 @@ impl World {
                 self.daemon(slot).accepted.extend([(peer, incarnation)])
             }
             Output::Silence { from_ns, until_ns } => self.fall_silent(slot, until_ns - from_ns),
+            Output::Pause(PauseOutput::Store(history)) => self.nodes[usize::from(slot)].disk.pauses = history,
+            Output::Pause(output) => self.note(|| format!("{slot}: {output:?}")),
             Output::Stopping => self.note(|| format!("{slot} is stopping")),
             Output::Watchdog(action) => self.watchdog(slot, action),
             Output::Told(told) if matches!(told.kind, ToldKind::LinkLate | ToldKind::LinkUp { .. }) => {}

@@ -101,6 +101,8 @@ pub struct AdminMachine {
     overlaid: Vec<(u64, bool)>,
     /// A member plans with the defaults of release 0.5.0, so all do. Otherwise the members would never agree that no work is left.
     has_former_defaults: bool,
+    /// See [`ViewStatus::extra_grace_ms`](crate::node::messages::ViewStatus::extra_grace_ms).
+    extra_grace_ms: u64,
     /// It lasts until the phase changes or the peer joins. The next daemon decides anew.
     migration_override: Option<MigrationOverride>,
     start: ClusterStart,
@@ -186,6 +188,14 @@ impl AdminMachine {
         Some(self.overlay(&configured))
     }
 
+    /// Returns the planner's configuration, if it has changed.
+    pub(crate) fn extend_grace(&mut self, extra_ms: u64) -> Option<Arc<Desired>> {
+        if std::mem::replace(&mut self.extra_grace_ms, extra_ms) == extra_ms {
+            return None;
+        }
+        Some(self.overlay(&self.configured.clone()?))
+    }
+
     pub(crate) const fn configured(&self) -> Option<&Arc<Desired>> {
         self.configured.as_ref()
     }
@@ -202,6 +212,9 @@ impl AdminMachine {
         };
         if self.has_former_defaults {
             Arc::make_mut(&mut desired).set_pacemaker_defaults();
+        }
+        if self.extra_grace_ms != 0 {
+            Arc::make_mut(&mut desired).cluster.extend_grace(self.extra_grace_ms);
         }
         for operation in self.overlaying() {
             operation.overlay(Arc::make_mut(&mut desired));

@@ -150,6 +150,7 @@ impl Controller {
     fn receive(&mut self, message: ToController, now_ns: u64) {
         match message {
             ToController::Regular { view, status, protocol } => {
+                self.extend_grace(status.extra_grace_ms);
                 self.begin_power_queries(view);
                 self.enter(view, status, protocol);
             }

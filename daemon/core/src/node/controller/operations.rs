@@ -99,6 +99,13 @@ impl Controller {
         self.ledger.set_operations(self.admin.proposal());
     }
 
+    /// Follows the heartbeat profile of a new view.
+    pub(super) fn extend_grace(&mut self, extra_ms: u64) {
+        if let Some(planned) = self.admin.extend_grace(extra_ms) {
+            self.apply(self.ledger.version().unwrap_or(Version::UNCONFIRMED), &planned);
+        }
+    }
+
     pub(super) fn save_operations(&mut self) {
         let operations = Some(self.admin.save());
         if operations != self.saved.operations {

@@ -13,6 +13,7 @@ use super::{Controller, Output};
 use crate::failover::Input;
 use crate::fencing::Fate;
 use crate::mutation::Mutation;
+use crate::node::messages::ToSupervisor;
 
 /// Why a request is refused. The strings are the names of nodes.
 #[derive(Debug, thiserror::Error)]
@@ -66,6 +67,9 @@ impl Controller {
                 return Err(RequestError::Migration);
             }
             NodeRequest::Cleanup { resource, slot } => {
+                if resource.is_none() {
+                    self.outputs.push_back(Output::Supervisor(ToSupervisor::ForgetPauses(slot)));
+                }
                 self.give(Input::Cleanup { resource: resource.clone(), slot });
                 return Ok(Some(PendingCleanup::new(
                     resource,

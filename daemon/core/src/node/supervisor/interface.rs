@@ -5,6 +5,7 @@ use ringbeat_cluster::detector;
 use ringbeat_cluster::handshake;
 use ringbeat_cluster::keyring::Held;
 use ringbeat_cluster::membership;
+use ringbeat_cluster::pause::PauseHistory;
 use ringbeat_cluster::quorum::{Standing, Verdict};
 use ringbeat_cluster::state::StoreRole;
 use ringbeat_cluster::told::Told;
@@ -14,6 +15,7 @@ use ringbeat_common::lease::{self, Installation, Whole, Words};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 
+use super::pauses::{ClockReadings, GuestConfig, PauseOutput};
 use super::reload::PreviousConfig;
 use super::watchdog::{WatchdogAction, WatchdogConfig};
 use crate::node::messages::{AddressOrder, ToController, ToReplication, ToSupervisor};
@@ -76,6 +78,8 @@ pub struct Config {
     pub membership: membership::Config,
     /// A peer that is silent for longer is down at once, in ns.
     pub blip_timeout_ns: u64,
+    /// Present with the profile `guest`.
+    pub guest: Option<GuestConfig>,
     /// Another resource manager relies on this quorum. Its resources have no gate, and run on when a peer's daemon dies.
     pub has_ungated_clients: bool,
     /// Whether there is a watchdog.
@@ -93,6 +97,8 @@ pub struct Startup {
     pub store: StoreRole,
     /// The last [`membership::Output::Recovery`] on disk.
     pub recovery: membership::RecoveryMark,
+    /// The last [`PauseOutput::Store`] on disk.
+    pub pauses: PauseHistory,
     /// See [`RestartState::may_presume`](crate::node::restart::RestartState::may_presume).
     pub may_presume: bool,
     /// See [`RestartState::is_holder`](crate::node::restart::RestartState::is_holder).
@@ -142,6 +148,8 @@ pub enum Input {
     WatchdogStuck(u32),
     /// Announces a graceful restart that must end by this time, in ns.
     HandOver(u64),
+    /// Begins a round.
+    Clocks(ClockReadings),
     /// Begins a shutdown. A second one does not wait for the resources.
     Stop,
     /// Compares the lease with its events, some of which may have been lost.
@@ -186,6 +194,8 @@ pub enum Output {
     Event { event: ViewEvent, view: View, stamp_ns: u64 },
     /// The kernel is silent for a benchmark. The daemon's own messages are to be dropped meanwhile, in both directions.
     Silence { from_ns: u64, until_ns: u64 },
+    /// News of pauses.
+    Pause(PauseOutput),
     /// A clean shutdown has begun.
     Stopping,
     /// The daemon exits. After a graceful restart the kernel goes on for it.

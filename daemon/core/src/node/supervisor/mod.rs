@@ -8,6 +8,7 @@ mod continuity;
 mod gates;
 mod heard;
 mod interface;
+mod pauses;
 mod prepared;
 mod queries;
 mod reload;
@@ -23,6 +24,7 @@ use ringbeat_cluster::handshake::{self, Handshake};
 use ringbeat_cluster::keyring::{self, Held, Keyring};
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_cluster::membership::{self, Adopted, Announcement, Membership, NOBODY};
+use ringbeat_cluster::pause::PauseNotice;
 use ringbeat_cluster::quorum::Verdict;
 use ringbeat_cluster::told::ToldKind;
 use ringbeat_common::event::LEASE_CELL;
@@ -35,6 +37,8 @@ use self::continuity::Continuity;
 use self::gates::Gates;
 pub use self::gates::{EarlierLeases, Gate, crash_notice_ns};
 pub use self::interface::{Config, GateChange, Handover, Input, Kernel, Output, Startup, ViewEvent};
+use self::pauses::PauseWatch;
+pub use self::pauses::{ClockReadings, FailoverWait, GuestConfig, PauseOutput};
 use self::prepared::Takeover;
 pub use self::reload::PreviousConfig;
 use self::shutdown::Shutdown;
@@ -63,6 +67,7 @@ pub struct Supervisor {
     shutdown: Shutdown,
     silence: Silence,
     continuity: Continuity,
+    pauses: PauseWatch,
     reported: Reported,
     /// A view that is to be replaced, and whether that is because its ring was lost.
     to_renew: Option<(View, bool)>,
@@ -151,6 +156,7 @@ impl Supervisor {
             shutdown: Shutdown::default(),
             silence: Silence::default(),
             continuity: Continuity::default(),
+            pauses: PauseWatch::new(startup.pauses),
             reported: Reported {
                 row: 0,
                 restarting: 0,
@@ -231,6 +237,7 @@ impl Supervisor {
                 kernel.hand_over(until_ns);
                 self.say(kernel);
             }
+            Input::Clocks(readings) => self.read_clocks(readings, now_ns),
             Input::Stop => self.stop(kernel, now_ns),
             Input::CheckLease => self.gates.check(kernel, now_ns, &mut self.outputs),
             Input::Tick => return self.tick(kernel, now_ns),
@@ -250,7 +257,7 @@ impl Supervisor {
         machines
             .into_iter()
             .chain([self.gates.alone_at_ns, self.gates.step_at_ns, self.shutdown.exit_at_ns])
-            .chain([self.silence.next_timeout()])
+            .chain([self.silence.next_timeout(), self.pauses.notice_at_ns])
             .flatten()
             .min()
     }
@@ -274,6 +281,7 @@ impl Supervisor {
         if is_due(self.membership.next_timeout()) {
             self.update_views(membership::Input::Timeout, kernel, now_ns);
         }
+        self.send_notice(now_ns);
         if self.keyring.next_timeout() <= now_ns {
             self.update_keys(keyring::Input::Timeout, now_ns);
         }
@@ -348,6 +356,7 @@ impl Supervisor {
             ToSupervisor::Silence(order) => {
                 self.silence = Silence::schedule(order, self.config.membership.interval_ns, now_ns);
             }
+            ToSupervisor::ForgetPauses(slot) => self.forget_pauses(slot, now_ns),
             ToSupervisor::Starve => self.watchdog.starve(),
             ToSupervisor::Unwatched => self.watchdog.is_released = true,
             ToSupervisor::Busy(until_ns) => self.shutdown.wait_for_actions(until_ns, now_ns),
@@ -399,6 +408,11 @@ impl Supervisor {
             detector::Output::Told(told) => {
                 self.outputs.push_back(Output::Told(told));
                 let Some(slot) = told.slot else { return };
+                match told.kind {
+                    ToldKind::PeerDown => self.wait_for_holder(slot, &told, now_ns),
+                    ToldKind::PeerUp => self.share_pauses(slot, now_ns),
+                    _ => {}
+                }
                 if told.kind == ToldKind::PeerLeaving {
                     self.update_views(membership::Input::Left { slot }, kernel, now_ns);
                 }
@@ -486,6 +500,10 @@ impl Supervisor {
             self.outputs.push_back(Output::Connectivity { from, bytes });
         }
         messages.retain(|(from, _, bytes)| {
+            if let Some(notice) = PauseNotice::from_bytes(bytes) {
+                self.take_notice(*from, &notice, kernel, now_ns);
+                return false;
+            }
             let Some(held) = Held::from_bytes(bytes) else { return true };
             self.update_keys(keyring::Input::Said { from: *from, held }, now_ns);
             false
@@ -563,6 +581,7 @@ impl Supervisor {
         }
         let status = ViewStatus {
             timeout_ns: self.config.longest_timeout_ns(),
+            extra_grace_ms: self.extra_grace_ms(),
             gaps: self.continuity.gaps,
             quorate: self.membership.quorum().verdict().decided(),
             is_silent: !gates::serves(kernel),
@@ -628,40 +647,6 @@ impl Supervisor {
             };
             self.update_views(input, kernel, now_ns);
         }
-    }
-
-    /// The controller moves the resources away first. In a graceful restart they stay.
-    fn stop(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
-        if self.shutdown.exit_at_ns.is_some() {
-            return;
-        }
-        // The peers would not hear that a silent node leaves, and would fence it.
-        let is_first: bool = !self.shutdown.has_begun() && !self.is_handing_over(now_ns);
-        if is_first && self.silence.has_begun() && self.mutation != Mutation::SilentShutdown {
-            self.shutdown.is_deferred = !self.shutdown.is_deferred;
-            if self.shutdown.is_deferred {
-                return tracing::info!("the shutdown waits for the end of the benchmark's silence");
-            }
-            self.outputs.extend([Output::Stopping, Output::Controller(ToController::Leaving)]);
-            self.shutdown.stop_waiting(now_ns);
-        } else if !is_first {
-            self.shutdown.stop_waiting(now_ns);
-        } else if self.duplicate.is_some() {
-            self.leave(kernel, now_ns);
-        } else {
-            self.shutdown.wait_for_actions(0, now_ns);
-            self.outputs.extend([Output::Stopping, Output::Controller(ToController::Leaving)]);
-        }
-    }
-
-    fn leave(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
-        self.gates.release(kernel, &mut self.outputs);
-        let membership::Config { interval_ns, lease_us, .. } = self.config.membership;
-        let lease_us = self.config.previous.as_ref().map_or(0, |it| it.terms.lease_us).max(lease_us);
-        self.shutdown.leave(interval_ns, u64::from(lease_us) * 1000, kernel.now_ns());
-        tracing::info!("leaving the cluster");
-        self.say(kernel);
-        self.update_views(membership::Input::Leaving, kernel, now_ns);
     }
 
     /// Whether this node has not given up its gates for good.

@@ -83,8 +83,8 @@ impl Supervisor {
         now_ns: u64,
     ) -> Result<(), ReloadError> {
         let version = config.membership.config_version;
-        let [old, new] = [&self.config.membership, &config.membership]
-            .map(|it| (&it.nodes, &it.rule, it.lease_us, &it.resources));
+        let [old, new] =
+            [&self.config.membership, &config.membership].map(|it| (&it.nodes, &it.rule, &it.resources));
         self.check_reload(version, old == new, now_ns)?;
         if version == self.config.membership.config_version {
             config.previous = self.config.previous.take();

@@ -1,10 +1,12 @@
 //! The stages of a clean shutdown and of a graceful restart.
 
+use ringbeat_cluster::membership;
 use ringbeat_common::frame::flags;
 use ringbeat_common::lease::PROMISE_QUARTERS;
 
-use super::{Kernel, Supervisor};
+use super::{Kernel, Output, Supervisor};
 use crate::mutation::Mutation;
+use crate::node::messages::ToController;
 
 /// A stopping node waits so long for its next action or its release, in ns. What still runs then stays behind a closed gate,
 /// and the other nodes see a lost node.
@@ -34,6 +36,40 @@ pub(super) struct Shutdown {
 }
 
 impl Supervisor {
+    /// The controller moves the resources away first. In a graceful restart they stay.
+    pub(super) fn stop(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
+        if self.shutdown.exit_at_ns.is_some() {
+            return;
+        }
+        // The peers would not hear that a silent node leaves, and would fence it.
+        let is_first: bool = !self.shutdown.has_begun() && !self.is_handing_over(now_ns);
+        if is_first && self.silence.has_begun() && self.mutation != Mutation::SilentShutdown {
+            self.shutdown.is_deferred = !self.shutdown.is_deferred;
+            if self.shutdown.is_deferred {
+                return tracing::info!("the shutdown waits for the end of the benchmark's silence");
+            }
+            self.outputs.extend([Output::Stopping, Output::Controller(ToController::Leaving)]);
+            self.shutdown.stop_waiting(now_ns);
+        } else if !is_first {
+            self.shutdown.stop_waiting(now_ns);
+        } else if self.duplicate.is_some() {
+            self.leave(kernel, now_ns);
+        } else {
+            self.shutdown.wait_for_actions(0, now_ns);
+            self.outputs.extend([Output::Stopping, Output::Controller(ToController::Leaving)]);
+        }
+    }
+
+    fn leave(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
+        self.gates.release(kernel, &mut self.outputs);
+        let membership::Config { interval_ns, lease_us, .. } = self.config.membership;
+        let lease_us = self.config.previous.as_ref().map_or(0, |it| it.terms.lease_us).max(lease_us);
+        self.shutdown.leave(interval_ns, u64::from(lease_us) * 1000, kernel.now_ns());
+        tracing::info!("leaving the cluster");
+        self.say(kernel);
+        self.update_views(membership::Input::Leaving, kernel, now_ns);
+    }
+
     /// Ends the daemon's part in the cluster, once a shutdown or a graceful restart has nothing left to wait for.
     pub(super) fn continue_shutdown(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
         if self.shutdown.has_begun() && self.is_handing_over(now_ns) {

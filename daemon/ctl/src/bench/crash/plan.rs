@@ -98,8 +98,9 @@ impl CrashPlan {
         let slowest = snapshot.links.iter().max_by_key(|link| link.deadline_us);
         let (timeout_us, interval_us): (u64, u64) =
             slowest.map_or((0, 0), |link| (link.deadline_us, link.interval_us));
-        let usual_ms: u64 =
-            ((2 * timeout_us).div_ceil(1000) + u64::from(TAKEOVER_ROOM_MS)).min(SILENCE_MAX_MS.into());
+        let wait_ms: u64 = snapshot.status.pause_wait.as_ref().map_or(0, |wait| wait.wait_ms.into());
+        let usual_ms: u64 = ((2 * timeout_us).div_ceil(1000).max(wait_ms) + u64::from(TAKEOVER_ROOM_MS))
+            .min(SILENCE_MAX_MS.into());
         let silence_ms = u32::try_from(options.silence.map_or(usual_ms, |span| span.ms().unsigned_abs()))
             .unwrap_or(u32::MAX);
         let check =

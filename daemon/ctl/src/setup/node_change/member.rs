@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringbeat_config::{CONFIG_PATH, Config};
-use ringbeat_control::{QuorumReport, ReloadReport, StoreState, code};
+use ringbeat_config::{CONFIG_PATH, Config, Profile};
+use ringbeat_control::{QuorumReport, ReloadReport, Status, StoreState, code};
 use ringbeat_policy::desired::Desired;
 use serde::Deserialize;
 
@@ -76,8 +76,15 @@ impl Member {
         let hostname = shell.check("read the host name", "uname -n")?;
         let text =
             String::from_utf8_lossy(&files::read(&mut shell, CONFIG_PATH)?.unwrap_or_default()).into_owned();
-        let config = Config::parse(&text, CONFIG_PATH, Some(hostname.trim()))
-            .map_err(|error| shell.error(&format!("read {CONFIG_PATH}")).quoting(&error.to_string()))?;
+        let parse = |shell: &NodeShell, profile: Profile| {
+            Config::parse_with_default(&text, CONFIG_PATH, Some(hostname.trim()), profile)
+                .map_err(|error| shell.error(&format!("read {CONFIG_PATH}")).quoting(&error.to_string()))
+        };
+        let mut config: Config = parse(&shell, Profile::default())?;
+        // Without a timeout in the file, the daemon has chosen the profile.
+        if config.has_default_timing() && ask::<Status>(&mut shell, "status")?.pause_wait.is_some() {
+            config = parse(&shell, Profile::Guest)?;
+        }
         Ok(Self { name: config.own().name().to_owned(), shell, text, config })
     }
 

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use ringbeat_config::{Config, KeyChange, Link, Timing};
+use ringbeat_config::{Config, KeyChange, Link, Profile, Timing};
 use ringbeat_control::{ChangedKey, LinkReport, QuorumReport};
 use serde::Serialize;
 use toml_edit::{DocumentMut, Item};
 
-use super::super::config_text::daemon_stall_ms;
 use super::super::confirm;
 use super::super::error::{ErrorKind, SetupError};
 use super::super::verify::ask;
@@ -29,7 +28,7 @@ const WATCHED_TIMEOUTS: u32 = 3;
 
 #[derive(Debug, Args)]
 pub(crate) struct TimeoutOptions {
-    /// The new timeout, from 1ms to 2s, or a profile: metal, fast, lan or wan.
+    /// The new timeout, from 1ms to 2s, or a profile: metal, fast, lan, wan or guest.
     #[arg(value_name = "TIME", value_parser = parse_timing)]
     timing: Timing,
     /// Change only this link, by id or interface; can be repeated [default: all].
@@ -42,7 +41,7 @@ pub(crate) struct TimeoutOptions {
 /// Reads a timeout or a profile on a command line.
 pub(crate) fn parse_timing(text: &str) -> Result<Timing, &'static str> {
     Timing::named(text).ok_or(
-        "use a time from 1ms to 2s with its unit, or metal, fast, lan or wan; for a longer one, set interval_us and count \
+        "use a time from 1ms to 2s with its unit, or metal, fast, lan, wan or guest; for a longer one, set interval_us and count \
          in ringbeat.toml, and for a longer wait before fencing, the property grace_period_ms",
     )
 }
@@ -79,12 +78,13 @@ pub(crate) fn run(output: Output, options: &TimeoutOptions) -> Result<Exit, Fail
         reports.iter().filter(is_shortened).flat_map(|link| round_trips(&member.name, link))
     });
     check_round_trips(timing, shortened)?;
+    let with_timing_in_force = |link: &LinkReport| (link.id, timing_in_force(link, &members[own].config));
     let former: BTreeMap<u8, Timing> =
-        reports.iter().flatten().filter(is_shortened).map(|link| (link.id, timing_in_force(link))).collect();
+        reports.iter().flatten().filter(is_shortened).map(with_timing_in_force).collect();
     // The files that an interrupted run has edited have the next version already.
     let next_version = |member: &Member| {
         let mut chosen = member.config.links().iter().filter(|link| links.contains(&link.id()));
-        member.config.cluster().version() + u64::from(chosen.any(|link| timing_of(link) != timing))
+        member.config.cluster().version() + u64::from(chosen.any(|link| link.timing() != timing))
     };
     let version: u64 = members.iter().map(next_version).max().unwrap_or(1);
     let edit = |member: &Member| {
@@ -133,12 +133,11 @@ fn is_of_timing(key: &str) -> bool {
     is_of_link || key.starts_with("ring.") || ["cluster.version", "cluster.daemon_stall_ms"].contains(&key)
 }
 
-const fn timing_of(link: &Link) -> Timing {
-    Timing { interval_us: link.interval_us(), count: link.count() }
-}
-
-fn timing_in_force(link: &LinkReport) -> Timing {
-    Timing { interval_us: u32::try_from(link.interval_us).unwrap_or(u32::MAX), count: link.count }
+/// A report does not show the profile `guest`, and the file may have been edited by an interrupted run.
+fn timing_in_force(link: &LinkReport, config: &Config) -> Timing {
+    let reported = Timing::new(u32::try_from(link.interval_us).unwrap_or(u32::MAX), link.count);
+    let guest = Timing::from(Profile::Guest);
+    if config.is_guest() && reported.timeout() == guest.timeout() { guest } else { reported }
 }
 
 /// The median round trip between two nodes on a link.
@@ -197,7 +196,7 @@ fn plan_text(
     for link in members[own].config.links().iter().filter(|link| links.contains(&link.id())) {
         let in_force = running.iter().find(|known| known.id == link.id());
         let before_ms: f64 =
-            in_force.map_or(timing_of(link).timeout_ms(), |known| known.deadline_us as f64 / 1000.0);
+            in_force.map_or(link.timing().timeout_ms(), |known| known.deadline_us as f64 / 1000.0);
         is_shorter |= timing.timeout_ms() < before_ms;
         text += &format!(
             "link {}: timeout {before_ms} ms -> {} ms, a heartbeat every {} ms\n",
@@ -224,16 +223,16 @@ fn with_timing(
 ) -> Result<String, String> {
     let mut file: DocumentMut =
         text.parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
-    let changed: Vec<&Link> = config
-        .links()
-        .iter()
-        .filter(|link| links.contains(&link.id()) && timing_of(link) != timing)
-        .collect();
+    let timing_after = |link: &Link| if links.contains(&link.id()) { timing } else { link.timing() };
+    // Once any link has a timing, the daemon chooses none for the others.
+    let is_changed = |link: &&Link| timing_after(link) != link.timing() || config.has_default_timing();
+    let changed: Vec<&Link> = config.links().iter().filter(is_changed).collect();
     if !changed.is_empty() {
         let tables = file.remove("link").and_then(|item| item.into_array_of_tables().ok());
         let mut tables = tables.ok_or("it has no [[link]] tables")?;
         for link in &changed {
             let table = tables.iter_mut().find(|table| has_id(table, link.id())).ok_or("a link has no id")?;
+            let timing: Timing = timing_after(link);
             table.remove("timeout");
             if let Some(profile) = timing.profile() {
                 table.remove("interval_us");
@@ -252,13 +251,11 @@ fn with_timing(
         set(cluster, "version", i64::try_from(version).unwrap_or(i64::MAX).into());
     }
     // A limit that someone has chosen is only raised.
-    let stall_for = |timing_of_link: &dyn Fn(&Link) -> Timing| {
-        daemon_stall_ms(
-            config.links().iter().map(|link| timing_of_link(link).timeout()).max().unwrap_or_default(),
-        )
+    let stall_for = |timing_of: &dyn Fn(&Link) -> Timing| {
+        config.links().iter().map(|link| timing_of(link).daemon_stall_ms()).max().unwrap_or_default()
     };
-    let (present_ms, usual_ms): (u32, u32) = (config.cluster().daemon_stall_ms(), stall_for(&timing_of));
-    let wanted_ms: u32 = stall_for(&|link| if links.contains(&link.id()) { timing } else { timing_of(link) });
+    let (present_ms, usual_ms): (u32, u32) = (config.cluster().daemon_stall_ms(), stall_for(&Link::timing));
+    let wanted_ms: u32 = stall_for(&timing_after);
     if wanted_ms != usual_ms
         && wanted_ms != present_ms
         && (present_ms == usual_ms || wanted_ms > present_ms.max(usual_ms))
@@ -387,9 +384,29 @@ mod tests {
         assert_eq!((config.cluster().version(), config.cluster().daemon_stall_ms()), (7, 20_000));
         assert_eq!(edit(&slow, "2s", &[0, 1]).0, slow);
         let (_, config) = edit(&slow, "20ms", &[0, 1]);
-        assert!(config.links().iter().all(|link| timing_of(link).to_string() == "lan"));
+        assert!(config.links().iter().all(|link| link.timing().to_string() == "lan"));
         assert_eq!(config.cluster().daemon_stall_ms(), 1000);
         assert!(Config::example().lines().take(5).all(|line| slow.contains(line)));
+    }
+
+    #[test]
+    fn a_file_without_a_timeout_gets_one_for_each_link() {
+        let text = Config::example();
+        for (default, timeout, links, wanted) in [
+            (Profile::Lan, "20ms", &[0, 1][..], ["lan", "lan"]),
+            (Profile::Lan, "guest", &[0, 1], ["guest", "guest"]),
+            (Profile::Guest, "500ms", &[0, 1], ["wan", "wan"]),
+            (Profile::Guest, "20ms", &[1], ["guest", "lan"]),
+        ] {
+            let before = Config::parse_with_default(text, "test", Some("n1"), default).unwrap();
+            let edited = with_timing(text, &before, (Timing::named(timeout).unwrap(), links), 7).unwrap();
+            let after = Config::parse_with_default(&edited, "test", Some("n1"), Profile::Guest).unwrap();
+            assert!(before.has_default_timing() && !after.has_default_timing());
+            assert_eq!(
+                after.links().iter().map(|link| link.timing().to_string()).collect::<Vec<_>>(),
+                wanted
+            );
+        }
     }
 
     #[test]
@@ -412,7 +429,7 @@ mod tests {
         let chosen = edit(Config::example(), "2s", &[0, 1]).0.replace("20000", "60000");
         let (one, config) = edit(&chosen, "100ms", &[1]);
         assert_eq!(
-            config.links().iter().map(|link| timing_of(link).to_string()).collect::<Vec<_>>(),
+            config.links().iter().map(|link| link.timing().to_string()).collect::<Vec<_>>(),
             ["2s", "100ms"]
         );
         assert_eq!(edit(&one, "100ms", &[0]).1.cluster().daemon_stall_ms(), 60_000);

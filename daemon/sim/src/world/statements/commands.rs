@@ -168,6 +168,9 @@ impl World {
             warnings: Vec::new(),
             pins: None,
             adopted: None,
+            pause_wait: ringbeat_failover_node::pauses::report(&node.daemon.supervisor, |peer| {
+                format!("n{peer}")
+            }),
         }
     }
 
