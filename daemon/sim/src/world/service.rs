@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ringbeat_cluster::membership::choice::bits;
+use ringbeat_cluster::pause::WAIT_MAX_MS;
 use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::{self, Words as _};
 
@@ -210,9 +211,12 @@ impl World {
         }
         let passed_ns = self.now_ns - self.service.changed_ns.max(crate::world::BEGIN_NS);
         let startup_ns = (20 * self.plan.interval_ns).max(100 * MS);
+        // The first grants of the next view take up to an interval.
+        let pause_wait_ns =
+            self.plan.guest.map_or(0, |_| u64::from(WAIT_MAX_MS) * MS + self.plan.interval_ns);
         for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
-            if passed_ns < startup_ns + SERVED_NS
+            if passed_ns < startup_ns.max(pause_wait_ns) + SERVED_NS
                 || holder.is_none() && (clients::is_moving(self, resource) || self.is_held_up(resource))
             {
                 continue;
