@@ -111,9 +111,11 @@ fn leased_paf(number: u64) -> Seed {
     seed(4 * number + 1)
 }
 
+/// So many actions hang that the demotion and the stop of a failed primary often do in a row. Nothing else goes wrong.
 fn hanging_paf(number: u64) -> Seed {
-    let mut seed: Seed = leased_paf(number);
-    seed.story.agents.hangs = 60;
+    let mut seed: Seed = leased_paf(number).edit(0, |desired| desired.cluster.stonith_enabled = true);
+    (seed.story.agents.hangs, seed.plan.faults, seed.plan.trouble_ns) = (300, Vec::new(), 40_000 * MS);
+    seed.story.deeds = Vec::new();
     seed
 }
 
@@ -155,6 +157,11 @@ pub(super) fn with_outdated_replica(mut seed: Seed) -> Seed {
 
 fn outdated_pgsql(number: u64) -> Seed {
     with_outdated_replica(leased_pgsql(number))
+}
+
+#[test]
+fn a_primary_that_hangs_needs_no_fence_device() {
+    holds(60, hanging_paf);
 }
 
 #[test]
@@ -232,5 +239,5 @@ caught! {
     permanent_score_kept: needless_stop by PermanentScoreKept in unsticky_paf;
     lost_primary_shown: service by LostPrimaryShown in leased_pgsql;
     last_instance_assumed: last_instance by LastInstanceAssumed in leased_pgsql;
-    hung_primary_awaited: progress by HungPrimaryAwaited in hanging_paf;
+    hung_primary_awaited: service by HungPrimaryAwaited in hanging_paf;
 }

@@ -194,7 +194,7 @@ fn the_node_with_the_vote_takes_the_addresses_of_its_peer() {
 }
 
 caught! {
-    tie_vote_seized: one_tie_vote by TieVoteSeized in stormy;
+    tie_vote_seized: one_tie_vote by TieVoteSeized in both_serve;
     tie_vote_unconfirmed: one_tie_vote by TieVoteUnconfirmed in both_serve;
     tie_vote_yielded_early: one_tie_vote by TieVoteYieldedEarly in cut_while_passing;
     tie_vote_stays: holder_stays by TieVoteStays in idle_lost;
