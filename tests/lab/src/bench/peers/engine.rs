@@ -23,8 +23,10 @@ pub(super) enum EngineName {
     RingbeatMetal,
     /// The same at profile fast
     RingbeatFast,
-    /// The same at profile lan, the default
+    /// The same at profile lan, the default on physical machines
     RingbeatLan,
+    /// The same at profile guest, the default in virtual machines
+    RingbeatGuest,
     /// 1 ms × 11, which tolerates as much as keepalived-tuned
     RingbeatEqual,
     /// Profile lan on one link
@@ -59,6 +61,7 @@ impl EngineName {
             Self::RingbeatMetal => &Ringbeat { profile: Profile::Metal, ..Ringbeat::LAN },
             Self::RingbeatFast => &Ringbeat { profile: Profile::Fast, ..Ringbeat::LAN },
             Self::RingbeatLan => &Ringbeat::LAN,
+            Self::RingbeatGuest => &Ringbeat { profile: Profile::Guest, ..Ringbeat::LAN },
             Self::RingbeatEqual => &Ringbeat { profile: Profile::Fast, count: Some(11), ..Ringbeat::LAN },
             Self::RingbeatOneLink => &Ringbeat { links: 1, ..Ringbeat::LAN },
             Self::RingbeatFastDrift => {
@@ -83,6 +86,7 @@ impl EngineName {
             Self::RingbeatMetal
                 | Self::RingbeatFast
                 | Self::RingbeatLan
+                | Self::RingbeatGuest
                 | Self::RingbeatEqual
                 | Self::RingbeatOneLink
                 | Self::RingbeatFastDrift

@@ -4,8 +4,8 @@ use serde::Serialize;
 
 use super::{
     engine::EngineName::{
-        self, KeepalivedFast, KeepalivedTuned, RingbeatEqual, RingbeatFast, RingbeatLan, RingbeatMetal,
-        RingbeatOneLink,
+        self, KeepalivedDefault, KeepalivedFast, KeepalivedTuned, RingbeatEqual, RingbeatFast, RingbeatGuest,
+        RingbeatLan, RingbeatMetal, RingbeatOneLink,
     },
     results::{EngineResult, FaultSeries, MessageRates},
 };
@@ -59,6 +59,8 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
         let what = format!("kill: address p50, {peer} / {RingbeatFast}");
         all.extend(outage_ratio(what, kill(peer), kill(RingbeatFast), None));
     }
+    let what = format!("crash: address p50, {KeepalivedDefault} / {RingbeatGuest}");
+    all.extend(outage_ratio(what, crash(KeepalivedDefault), crash(RingbeatGuest), Some(Bound::AtLeast(3.0))));
     if let Some(series) = crash(RingbeatLan) {
         let engine = RingbeatLan.engine();
         let floor_ms: f64 = (engine.timeout() - engine.heartbeat() / 2).as_secs_f64() * 1e3;
