@@ -237,7 +237,12 @@ pub(crate) fn is_any_moving(world: &World) -> bool {
 pub(crate) fn is_checking(world: &World) -> bool {
     let started = world.nodes.iter().map(|node| node.daemon.started_ns);
     let mended = world.facts.ports.ports.iter().map(|port| port.mended_ns);
-    let joined_ns = started.chain(mended).fold(world.facts.network.met_ns, u64::max);
+    // Nodes that cannot probe each other have no other host than the router, so its return is like that of their ports.
+    let is_isolated = world.plan.clients.is_some_and(|layout| layout.isolates_nodes);
+    let outages = world.plan.faults.iter().filter(|it| is_isolated && it.2 == Fault::Router);
+    let returned = outages.map(|(at_ns, lasts_ns, _)| (BEGIN_NS + at_ns).saturating_add(*lasts_ns));
+    let returned = returned.filter(|at_ns| *at_ns <= world.now_ns);
+    let joined_ns = started.chain(mended).chain(returned).fold(world.facts.network.met_ns, u64::max);
     let never_answers = world.plan.clients.is_some_and(|layout| layout.isolates_nodes && !layout.has_router);
     (never_answers || world.plan.faults.iter().any(|it| is_of_clients(it.2)))
         && joined_ns > BEGIN_NS + SLACK_NS
