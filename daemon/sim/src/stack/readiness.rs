@@ -93,6 +93,8 @@ fn cluster(number: u64) -> (Seed, u8) {
     seed.plan.votes[0] += u8::from(nodes > 2 && dice.permille(150));
     let story = &mut seed.story;
     (story.agents_ms, story.keeps_power_off, story.armed) = (5, true, dice.next() | dice.next());
+    // A forecast is for the case that takes longest.
+    story.crashes_keep_power = true;
     story.devices.fails = if dice.permille(150) { 1000 } else { 0 };
     for slot in (0..nodes).filter(|slot| *slot != lost) {
         story.deeds.extend(dice.permille(250).then_some((1000 * MS, Deed::Unplug(slot, u16::MAX))));

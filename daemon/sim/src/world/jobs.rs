@@ -24,6 +24,9 @@ impl World {
         let owner: Option<JobOwner> = self.daemon(slot).failover.jobs().owner(order.id).cloned();
         self.daemon(slot).agent_jobs.insert(order.id, order.clone());
         let longest_ns: u64 = match owner {
+            Some(JobOwner::Device(DeviceJob::PowerQuery(_))) if self.upper.story.crashes_keep_power => {
+                return self.end_job(slot, order.id, Code::Success);
+            }
             Some(
                 JobOwner::DeviceTest(_) | JobOwner::FencingTest | JobOwner::Device(DeviceJob::PowerQuery(_)),
             ) => {

@@ -187,6 +187,8 @@ pub(crate) struct Story {
     pub(crate) has_wrong_outlet: bool,
     /// A node that is fenced does not come back.
     pub(crate) keeps_power_off: bool,
+    /// A node that has crashed still has power until it is fenced, so its device does not end the grace period.
+    pub(crate) crashes_keep_power: bool,
     /// The fence devices are one switch that allows one session at a time, each of this length.
     pub(crate) session_ns: Option<u64>,
     /// Until this time, the power-on after a fencing fails.
