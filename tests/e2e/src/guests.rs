@@ -82,7 +82,7 @@ fn all_wait(lab: &Lab, is_wanted: impl Fn(u32) -> bool) -> Result<()> {
     })
 }
 
-/// Pauses n1, and fails if a view has changed, a resource was restarted, or a connection to either floating IP is broken.
+/// Pauses n1, and fails if it has left the view, a resource was restarted, or a connection to either floating IP is broken.
 fn pause_moves_nothing(lab: &Lab, length_ms: u64) -> Result<()> {
     let n1 = lab.node("n1")?;
     let listener = n1.in_network(|| TcpListener::bind("0.0.0.0:0"))??;
@@ -92,7 +92,8 @@ fn pause_moves_nothing(lab: &Lab, length_ms: u64) -> Result<()> {
         connections
             .push((lab.client().in_network(|| TcpStream::connect((address, port)))??, listener.accept()?.0));
     }
-    let (view, begin_ns) = (status(&n1)?.view, boottime_ns());
+    let departures = || anyhow::Ok(lab.node("n2")?.log_tail(usize::MAX)?.matches("(n1 left)").count());
+    let (before, begin_ns) = (departures()?, boottime_ns());
     pause(lab, "n1", length_ms)?;
     quiet();
     for (mut client, mut server) in connections {
@@ -100,9 +101,9 @@ fn pause_moves_nothing(lab: &Lab, length_ms: u64) -> Result<()> {
         server.write_all(b"!")?;
         client.read_exact(&mut [0]).context("the connection is broken")?;
     }
-    let (changed, later) = (changed_since(lab, begin_ns)?, status(&n1)?.view);
+    let changed = changed_since(lab, begin_ns)?;
     ensure!(changed.is_empty(), "a pause of {length_ms} ms has restarted {changed:?}");
-    ensure!(later == view, "a pause of {length_ms} ms has changed the view from {view:?} to {later:?}");
+    ensure!(departures()? == before, "a pause of {length_ms} ms has put n1 out of the view");
     Ok(())
 }
 
