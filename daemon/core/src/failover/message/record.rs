@@ -176,7 +176,9 @@ impl Record {
 
     /// The node has begun the prepared start of an address with this definition.
     pub(crate) fn begin_prepared(&mut self, definition: Definition, address: Option<IpAddr>) {
-        self.hard_error = self.hard_error.filter(|_| self.definition.may_be(definition));
+        if !self.definition.may_be(definition) {
+            self.hard_error = None;
+        }
         (self.definition, self.is_unleased) = (definition, false);
         self.addresses = address.into_iter().collect();
         self.begin(Task::Start);

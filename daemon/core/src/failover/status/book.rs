@@ -252,7 +252,9 @@ impl Book {
 
     /// To be called after each input.
     pub(super) fn settle(&mut self) {
-        self.nodes.values_mut().for_each(|node| node.records.settle());
+        for node in self.nodes.values_mut() {
+            node.records.settle();
+        }
     }
 
     /// A node's records when the view began, if this member's report refers to them.
@@ -459,7 +461,9 @@ impl Book {
 
     /// All copies have been told what was done to some of them.
     pub(super) fn heard(&mut self, resource: &str, action: Action) {
-        self.nodes.values_mut().for_each(|node| node.records.mark_told(resource, action));
+        for node in self.nodes.values_mut() {
+            node.records.mark_told(resource, action);
+        }
     }
 
     /// News of a member itself. That a gate has opened, or a watchdog is armed, changes no plan.
