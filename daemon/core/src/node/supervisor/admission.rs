@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 
 use ringbeat_cluster::membership::Membership;
 use ringbeat_common::lease::{self, Whole};
-use ringbeat_common::limits::SERVICE_GATE;
 
-use super::gates::serves;
+use super::gates::Gates;
 use super::interface::{Kernel, Output};
 use crate::failover::Beginning;
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState, ToController};
@@ -29,17 +28,14 @@ impl Admission {
         &mut self,
         order: AddressOrder,
         takes_part: bool,
+        gates: &mut Gates,
         membership: &Membership,
         kernel: &mut impl Kernel,
         out: &mut VecDeque<Output>,
     ) {
         match &order.action {
             AddressAction::Open => {
-                if !serves(kernel) {
-                    kernel.open_gate_log(SERVICE_GATE);
-                }
-                let is_open = takes_part && lease::open_services::<Whole, _>(kernel, &order.view);
-                out.extend(is_open.then_some(Output::AnnounceResources));
+                let is_open = takes_part && gates.open_services(&order.view, kernel, out);
                 let state = if is_open { AddressState::Open(order.view) } else { AddressState::Stale };
                 out.push_back(answer(order.id, Ok(state)));
             }

@@ -9,6 +9,7 @@ use ringbeat_common::limits::{ADDRESSES_MAX, LEASE_MAX_NS, SERVICE_GATE};
 use ringbeat_common::view::View;
 
 use super::interface::{GateChange, Kernel, Output, ViewEvent};
+use super::reannounce::Reannouncement;
 use crate::failover::has_lease;
 use crate::mutation::Mutation;
 
@@ -88,6 +89,7 @@ pub(super) struct Gates {
     differs: bool,
     /// How often a lost event was made up for.
     pub(super) events_lost: u64,
+    reannouncement: Reannouncement,
 }
 
 /// Whether the gate of resources is this node's to open.
@@ -230,8 +232,9 @@ impl Gates {
             .iter()
             .filter_map(|at| self.kernel_gates[*at])
             .for_each(|gate| kernel.open_gate_log(gate.into()));
-        let now_ns = kernel.now_ns();
+        let (before, now_ns) = (lease::installed(kernel), kernel.now_ns());
         kernel.install(&Installation { view, not_before_ns, own, ballot, owned, keeps, now_ns });
+        self.reannouncement.installed(&before, &view, kernel, now_ns);
         (self.not_before_ns, self.alone_at_ns) = (not_before_ns, alone_from_ns(kernel));
         kernel.probe_at(not_before_ns);
         for gate in gained {
@@ -299,19 +302,39 @@ impl Gates {
         let event = if is_valid { ViewEvent::LeaseGained } else { ViewEvent::LeaseLost };
         out.push_back(Output::Event { event, view: lease::installed(table), stamp_ns });
         if is_valid {
-            self.open(stamp_ns, out);
+            self.open(table, stamp_ns, out);
         } else {
             // Gates close a little before the lease ends.
             self.close(u64::MAX, end_ns.saturating_sub(table.load(lease::SLACK_US) * 1000), out);
         }
     }
 
-    pub(super) fn open(&mut self, stamp_ns: u64, out: &mut VecDeque<Output>) {
+    pub(super) fn open(&mut self, table: &impl Words, stamp_ns: u64, out: &mut VecDeque<Output>) {
         for (index, gate) in self.all.iter_mut().enumerate().filter(|(_, gate)| gate.owned && !gate.open) {
             (gate.open, gate.opened_ns) = (true, stamp_ns);
             out.push_back(Output::Gate { gate: index, change: GateChange::Opened, stamp_ns });
         }
-        out.push_back(Output::AnnounceResources);
+        if self.reannouncement.leased(table, stamp_ns) {
+            out.push_back(Output::AnnounceResources);
+        }
+    }
+
+    /// Opens the gate of resources. Returns false if `view` is no longer installed.
+    pub(super) fn open_services(
+        &mut self,
+        view: &View,
+        kernel: &mut impl Kernel,
+        out: &mut VecDeque<Output>,
+    ) -> bool {
+        let was_shut: bool = !serves(kernel);
+        if was_shut {
+            kernel.open_gate_log(SERVICE_GATE);
+        }
+        let is_open: bool = lease::open_services::<Whole, _>(kernel, view);
+        if is_open && self.reannouncement.opened(was_shut) {
+            out.push_back(Output::AnnounceResources);
+        }
+        is_open
     }
 
     fn close(&mut self, gates: u64, stamp_ns: u64, out: &mut VecDeque<Output>) {

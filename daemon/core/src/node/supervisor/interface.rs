@@ -177,7 +177,7 @@ pub enum Output {
     Duplicate(u64),
     /// The gate of the `[[address]]` with this index has changed.
     Gate { gate: usize, change: GateChange, stamp_ns: u64 },
-    /// Announces the address resources, because their gate has opened.
+    /// Announces the address resources, because their gate has opened or another member may have held them.
     AnnounceResources,
     /// An admitted order, to be carried out before the next input.
     Address(AddressOrder),

@@ -11,6 +11,7 @@ mod interface;
 mod pauses;
 mod prepared;
 mod queries;
+mod reannounce;
 mod reload;
 mod shutdown;
 mod silence;
@@ -276,7 +277,7 @@ impl Supervisor {
             self.drain_peers(kernel, now_ns);
         }
         if self.gates.alone_at_ns.take_if(|at_ns| *at_ns <= now_ns).is_some() {
-            self.gates.open(now_ns, &mut self.outputs);
+            self.gates.open(kernel, now_ns, &mut self.outputs);
         }
         if is_due(self.membership.next_timeout()) {
             self.update_views(membership::Input::Timeout, kernel, now_ns);
@@ -346,7 +347,15 @@ impl Supervisor {
             }
             ToSupervisor::MayBegin { id, beginning } => self.admission.beginnings.push((id, beginning)),
             ToSupervisor::Address(order) => {
-                self.admission.order(order, self.takes_part(), &self.membership, kernel, &mut self.outputs);
+                let takes_part: bool = self.takes_part();
+                self.admission.order(
+                    order,
+                    takes_part,
+                    &mut self.gates,
+                    &self.membership,
+                    kernel,
+                    &mut self.outputs,
+                );
             }
             ToSupervisor::Prepare { view, starts } => self.takeover.prepare(view, starts, installed),
             ToSupervisor::Withdraw(view) => {

@@ -1,4 +1,4 @@
-//! The address list changes under open gates.
+//! The address list changes under open gates, and the views in which held addresses are announced again.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -120,4 +120,74 @@ fn an_address_without_a_gate_is_not_served() {
     let ballot = Ballot::majority(&std::array::from_fn(|slot| u8::from(slot == 0)));
     gates.install((View::new(1, 0, 1, 5000, 1), &ballot, 0), (1, true, true), &mut kernel, &mut out);
     assert_eq!((lease::owned(&kernel), gates.all[0].owned, gates.usable() & 1), (0, false, 0));
+}
+
+/// A node that is a majority by itself, so that its lease begins with each view.
+struct Holder {
+    kernel: Tables,
+    gates: Gates,
+    epoch: u64,
+}
+
+impl Holder {
+    fn of(members: u64) -> Self {
+        let (words, entries) = (vec![Cell::new(0); lease::LEASE_WORDS], BTreeMap::new());
+        let kernel =
+            Tables { words, now_ns: 1, list: Vec::new(), entries, stale: BTreeMap::new(), failures: 0 };
+        lease::adopt_closed(&kernel);
+        let mut holder = Self { kernel, gates: Gates::new(0), epoch: 0 };
+        assert_eq!(holder.announcements_in(members, true), 2);
+        holder
+    }
+
+    fn install(&mut self, members: u64, keeps: bool) -> View {
+        self.epoch += 1;
+        let view = View::new(self.epoch, 0, members, 5000, 1);
+        let ballot = Ballot::majority(&std::array::from_fn(|slot| u8::from(slot == 0)));
+        self.gates.install((view, &ballot, 0), (0, keeps, true), &mut self.kernel, &mut VecDeque::new());
+        view
+    }
+
+    fn lease_and_open(&mut self, view: &View) -> usize {
+        let mut out = VecDeque::new();
+        self.gates.open(&self.kernel, self.kernel.now_ns, &mut out);
+        assert!(self.gates.open_services(view, &mut self.kernel, &mut out));
+        out.iter().filter(|it| matches!(it, Output::AnnounceResources)).count()
+    }
+
+    fn announcements_in(&mut self, members: u64, keeps: bool) -> usize {
+        let view = self.install(members, keeps);
+        self.lease_and_open(&view)
+    }
+}
+
+#[test]
+fn a_survivor_does_not_announce_its_addresses_again() {
+    let mut holder = Holder::of(0b1111);
+    assert_eq!(holder.announcements_in(0b111, true), 0);
+    assert_eq!(holder.announcements_in(0b11, true), 0);
+}
+
+#[test]
+fn addresses_are_announced_again_if_a_member_may_have_held_them() {
+    for members in [0b1111, 0b111, 0b1011] {
+        assert_eq!(Holder::of(0b111).announcements_in(members, true), 2, "{members:b}");
+    }
+    let mut holder = Holder::of(0b111);
+    holder.install(0b1111, true);
+    assert_eq!(holder.announcements_in(0b1011, true), 2, "the view before ended too soon for it");
+}
+
+#[test]
+fn addresses_are_announced_again_after_their_gate_was_closed() {
+    assert_eq!(Holder::of(0b111).announcements_in(0b11, false), 2, "the node was not in front");
+
+    let mut holder = Holder::of(0b111);
+    let view = holder.install(0b11, true);
+    holder.kernel.now_ns += 6_000_000;
+    assert_eq!(holder.lease_and_open(&view), 1, "the carried lease has run out");
+
+    let mut holder = Holder::of(0b111);
+    holder.kernel.store(lease::LAPSES, 1);
+    assert_eq!(holder.announcements_in(0b11, true), 1, "the event of a lapse was dropped");
 }
