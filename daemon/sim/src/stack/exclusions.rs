@@ -62,6 +62,14 @@ fn back_at_once(number: u64) -> Seed {
     seed
 }
 
+/// The same in a pair that depends on the notice of the crash, where the new daemon would be up before the next heartbeat.
+fn back_before_a_heartbeat(number: u64) -> Seed {
+    let mut seed = back_at_once(4 * number);
+    seed.plan.two_node = true;
+    seed.plan.faults[0].1 /= 12;
+    seed
+}
+
 /// Runs a history with one fault. It also breaks `lease_kept` if any other node has no lease for longer than the limit, and
 /// `member_kept` if a view of those nodes lacks one of them.
 pub(super) fn judge_leases(seed: Seed, limit_us: u64, mutation: Mutation) -> (Vec<Broken>, Vec<String>) {
@@ -88,17 +96,18 @@ pub(super) fn judge_leases(seed: Seed, limit_us: u64, mutation: Mutation) -> (Ve
 
 #[test]
 fn a_daemon_that_is_back_at_once_silences_no_peer() {
-    let history = |number, mutation| {
-        let seed = back_at_once(number);
-        let interval_us = seed.plan.interval_ns / 1000;
-        judge_leases(seed, interval_us, mutation)
-    };
-    sweep(
-        200,
-        |number| history(number, Mutation::None),
-        |number, _| history(number, Mutation::None).1.join("\n"),
-    );
-    for mutation in [Mutation::Cluster(ClusterMutation::ReplacedAtOnce), Mutation::CrashUnnoticed] {
+    let replaced = (back_at_once as fn(u64) -> Seed, Mutation::Cluster(ClusterMutation::ReplacedAtOnce));
+    for (seed_of, mutation) in [replaced, (back_before_a_heartbeat, Mutation::CrashUnnoticed)] {
+        let history = |number, mutation| {
+            let seed = seed_of(number);
+            let interval_us = seed.plan.interval_ns / 1000;
+            judge_leases(seed, interval_us, mutation)
+        };
+        sweep(
+            200,
+            |number| history(number, Mutation::None),
+            |number, _| history(number, Mutation::None).1.join("\n"),
+        );
         assert_caught("lease_kept", 200, |number| history(number, mutation).0);
     }
 }
