@@ -30,6 +30,14 @@ type Listing = (Instant, BTreeMap<u64, Vec<ListenSocket>>);
 
 thread_local! {
     static LISTING: RefCell<Option<Listing>> = const { RefCell::new(None) };
+    static FIRST_ROUND: Instant = Instant::now();
+}
+
+/// When the ports are checked next. Services with the same interval share that moment, and so one wake-up and one listing.
+pub(crate) fn next_round(interval: Duration) -> Instant {
+    let first: Instant = FIRST_ROUND.with(|first| *first);
+    let rounds: u128 = first.elapsed().as_nanos() / interval.as_nanos() + 1;
+    first + Duration::from_nanos_u128(rounds * interval.as_nanos())
 }
 
 /// What is known of one run of a resource.
@@ -49,7 +57,8 @@ impl PortWatch {
 
     /// Follows a run that has just begun in these cgroups until it accepts a connection. Until then, waiting connections are no failure.
     pub(crate) fn await_warm_up(home: &Rc<Home>, cgroups: Vec<u64>) {
-        let (home, warm_by) = (Rc::clone(home), Instant::now() + WARM_UP);
+        let (home, began) = (Rc::clone(home), Instant::now());
+        let warm_by: Instant = began + WARM_UP;
         home.ports.warm_by.set(Some(warm_by));
         tokio::task::spawn_local(timeout_at(warm_by, async move {
             let is_this_run = || home.ports.warm_by.get() == Some(warm_by);
@@ -57,7 +66,8 @@ impl PortWatch {
                 let sockets: Vec<ListenSocket> = listeners_of(&cgroups);
                 home.ports.has_listened.set(home.ports.has_listened.get() || !sockets.is_empty());
                 if sockets.is_empty() {
-                    sleep(LISTING_AGE_MAX).await;
+                    // Some services never listen, and hundreds of them must not keep this thread busy.
+                    sleep((began.elapsed() / 4).max(LISTING_AGE_MAX)).await;
                 } else if accepts_any(&sockets, PATIENCE).await.is_ok() && is_this_run() {
                     home.ports.warm_by.set(None);
                 }

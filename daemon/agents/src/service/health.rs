@@ -10,10 +10,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::Service;
+use super::keeper::CGROUP;
 use super::look::{FROZEN, look, look_at_ports};
 use crate::freeze::FREEZE_POLL;
 use crate::home::Home;
 use crate::order::Code;
+use crate::port_watch::next_round;
 
 /// The check of a restarted service is repeated at least this often until its first success.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,6 +32,8 @@ pub(super) struct Health {
     /// The first success of its check is to be reported.
     is_recovering: bool,
     next: Instant,
+    /// The ids of the cgroups of this run, once a check of its ports has needed them.
+    cgroups: Vec<u64>,
 }
 
 impl Health {
@@ -40,7 +44,14 @@ impl Health {
 
     /// Of one that somebody else has seen well.
     pub(super) fn go_on() -> Self {
-        Self { ready_by: None, failing: None, is_told: false, is_recovering: false, next: Instant::now() }
+        Self {
+            ready_by: None,
+            failing: None,
+            is_told: false,
+            is_recovering: false,
+            next: Instant::now(),
+            cgroups: Vec::new(),
+        }
     }
 
     /// Makes [`Self::turn`] return at the first success of the check.
@@ -81,7 +92,7 @@ impl Health {
             let began = Instant::now();
             let seen = match &service.check {
                 Some(check) => look(check, service, home, is_gated, service.check_patience / 2).await,
-                None => look_at_ports(home, is_gated, service.check_patience / 2).await,
+                None => look_at_ports(home, self.cgroups(home), is_gated, service.check_patience / 2).await,
             };
             let ended = Instant::now();
             if seen.code == FROZEN {
@@ -91,7 +102,10 @@ impl Health {
                 self.ready_by = self.ready_by.map(|by| by + (self.next - began));
                 continue;
             }
-            self.next = ended + service.check_interval;
+            self.next = match service.check {
+                Some(_) => ended + service.check_interval,
+                None => next_round(service.check_interval),
+            };
             if has_answered() {
                 self.ready_by = None;
             }
@@ -106,6 +120,13 @@ impl Health {
                 return if is_ill { Err(seen.reason) } else { Ok(()) };
             }
         }
+    }
+
+    fn cgroups(&mut self, home: &Home) -> &[u64] {
+        if self.cgroups.is_empty() {
+            self.cgroups = home.find(CGROUP).iter().filter_map(|(cgroup, _)| cgroup.id()).collect();
+        }
+        &self.cgroups
     }
 
     fn is_ill(&mut self, is_well: bool, began: Instant, ended: Instant, patience: Duration) -> bool {

@@ -28,13 +28,11 @@ const CGROUP: &str = "check";
 pub(super) const FROZEN: Code = Code::Cancelled;
 
 /// Asks once whether a service without a check still accepts connections.
-pub(super) async fn look_at_ports(home: &Home, is_gated: bool, timeout: Duration) -> Seen {
-    let cgroups: Vec<u64> =
-        home.find(super::keeper::CGROUP).iter().filter_map(|(cgroup, _)| cgroup.id()).collect();
+pub(super) async fn look_at_ports(home: &Home, cgroups: &[u64], is_gated: bool, timeout: Duration) -> Seen {
     let (code, reason) = tokio::select! {
         biased;
         () = home.freeze.frozen(), if is_gated => (FROZEN, "it is frozen".to_owned()),
-        result = home.ports.check(&cgroups, timeout) => {
+        result = home.ports.check(cgroups, timeout) => {
             result.map_or_else(|reason| (Code::Generic, reason), |()| (Code::Success, String::new()))
         }
     };

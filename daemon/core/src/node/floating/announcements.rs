@@ -10,6 +10,8 @@ const FIRST_PROBE: usize = 5;
 const REFRESH_NS: u64 = 5 * SECOND;
 /// Each address of the node stretches that interval to this much, which bounds the rate of broadcasts.
 const REFRESH_EACH_NS: u64 = 20 * MS;
+/// The most addresses that are refreshed at the same moment.
+const REFRESH_BATCH_MAX: u64 = 25;
 /// The wait for room in the socket's buffer.
 const RESEND_NS: u64 = 5 * MS;
 /// Packets of the former holder may be on their way for so long.
@@ -58,8 +60,10 @@ impl Schedule {
         if self.resend_ns.take().is_some() {
             return Some(false);
         }
-        // Addresses that came together take turns after the series.
-        let offset_ns = if self.sent < SERIES_MS.len() { turn.number * REFRESH_EACH_NS } else { 0 };
+        // Addresses that came together take turns after the series. Many go in batches, because each turn wakes every holder.
+        let batch: u64 = (turn.count / 10).clamp(1, REFRESH_BATCH_MAX);
+        let place: u64 = turn.number - turn.number % batch;
+        let offset_ns = if self.sent < SERIES_MS.len() { place * REFRESH_EACH_NS } else { 0 };
         self.refresh_ns = now_ns + REFRESH_NS.max(turn.count * REFRESH_EACH_NS) + offset_ns;
         let has_probe = self.sent >= FIRST_PROBE;
         self.sent = SERIES_MS.len().min(self.sent + 1);
@@ -124,6 +128,7 @@ mod tests {
             sent_ms(&mut Schedule::new(0), Turn { number, count: 1000 }, 60_000).split_off(SERIES_MS.len())
         };
         assert_eq!([refreshes(0), refreshes(500)], [[23_000, 43_000], [33_000, 53_000]]);
+        assert_eq!([refreshes(24), refreshes(25)], [[23_000, 43_000], [23_500, 43_500]]);
     }
 
     #[test]
