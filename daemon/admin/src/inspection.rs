@@ -79,17 +79,17 @@ fn text_of(wanted: &Desired, cluster: &Properties) -> Result<String, toml::ser::
 
 /// Resources, with what their templates say, and fence devices that are new or another.
 fn changed(before: &Desired, after: &Desired) -> Desired {
-    let same_resource = |name: &str| before.resources.iter().find(|known| known.name == name);
+    let (old_index, index) = (ResourceIndex::new(before), ResourceIndex::new(after));
     let resources = after.resources.iter().map(|resource| {
         let mut whole = after.whole(resource).into_owned();
         // It decides whether a node needs a gate for it, and may come from a group or the defaults.
         if !whole.kind.is_some_and(Kind::has_lease_on_request) {
-            whole.meta.fence = whole.meta.fence.or(crate::edits::effective(after, &resource.name).fence);
+            whole.meta.fence = whole.meta.fence.or(index.meta(&resource.name).fence);
         }
         whole
     });
     let resources = resources.filter(|resource| {
-        same_resource(&resource.name).is_none_or(|known| {
+        old_index.resource(&resource.name).is_none_or(|known| {
             let known = before.whole(known);
             (&known.kind, &known.agent, &known.parameters, known.is_leased_agent())
                 != (&resource.kind, &resource.agent, &resource.parameters, resource.is_leased_agent())

@@ -2,15 +2,17 @@
 //!
 //! The planner of the daemon answers, from what is true now. Deliberately not here: probes, monitors and notices.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ringbeat_core::node::admin::rehearse;
-use ringbeat_policy::desired::{Desired, OperationPhase, Role, StoredOperation};
+use ringbeat_policy::desired::{Desired, OperationPhase, StoredOperation};
 use ringbeat_policy::plan;
 use ringbeat_policy::plan::{Step, Task};
 use ringbeat_policy::scene::settle;
 use ringbeat_policy::status::Status;
 use serde::Serialize;
 
-use crate::edits::effective;
+use crate::resource_index::ResourceIndex;
 
 /// What follows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -49,16 +51,20 @@ impl Outlook {
         let (plans, then) = settle(desired, status.clone());
         let steps = plans.iter().flat_map(|plan| &plan.steps).filter(|step| is_felt(step.task));
         let last = plan(desired, &then);
-        let runs = |name: &str| {
-            status.instances.iter().any(|instance| instance.resource == name && instance.role.is_active())
-        };
+        let (index, running) = (ResourceIndex::new(desired), running(status));
+        let placed: BTreeSet<&str> =
+            last.placements.iter().filter(|it| it.node.is_some()).map(|it| it.resource.as_str()).collect();
+        // In reverse, so that the first placement of a clone gives the reason.
+        let reasons: BTreeMap<&str, &String> =
+            last.placements.iter().rev().map(|it| (it.resource.as_str(), &it.reason)).collect();
         let mut stranded = Vec::new();
-        for resource in desired.resources.iter().map(|resource| resource.name.as_str()) {
-            let mut places = last.of(resource);
-            let Some(first) = places.next() else { continue };
-            let runs_on = first.node.is_some() || places.any(|place| place.node.is_some());
-            if runs(resource) && !runs_on && !is_stopped(desired, resource) {
-                stranded.push(Stranded { resource: resource.to_owned(), reason: first.reason.clone() });
+        for name in desired.resources.iter().map(|resource| resource.name.as_str()) {
+            if running.contains(name)
+                && !placed.contains(name)
+                && !index.is_stopped(name)
+                && let Some(&reason) = reasons.get(name)
+            {
+                stranded.push(Stranded { resource: name.to_owned(), reason: reason.clone() });
             }
         }
         Self { steps: steps.map(Deed::of).collect(), stranded }
@@ -130,25 +136,21 @@ pub fn is_felt(task: Task) -> bool {
     }
 }
 
-/// Whether it is wanted that it does not run.
-pub fn is_stopped(desired: &Desired, resource: &str) -> bool {
-    desired.cluster.stop_all_resources
-        || effective(desired, resource).target_role == Some(Role::Stopped)
-        || !desired.resources.iter().any(|known| known.name == resource)
+fn running(status: &Status) -> BTreeSet<&str> {
+    status.instances.iter().filter(|it| it.role.is_active()).map(|it| it.resource.as_str()).collect()
 }
 
 /// The resources that a change removes and that run, or may: without a status, all that it removes.
 pub fn removed_running(before: &Desired, after: &Desired, status: Option<&Status>) -> Vec<String> {
-    let runs = |name: &str| {
-        status
-            .is_none_or(|status| status.instances.iter().any(|it| it.resource == name && it.role.is_active()))
-    };
-    let is_kept = |name: &str| after.resources.iter().any(|kept| kept.name == name);
-    before.resources.iter().map(|it| it.name.clone()).filter(|name| !is_kept(name) && runs(name)).collect()
+    let running: Option<BTreeSet<&str>> = status.map(running);
+    let kept: BTreeSet<&str> = after.resources.iter().map(|it| it.name.as_str()).collect();
+    let removed = before.resources.iter().map(|it| it.name.as_str()).filter(|name| !kept.contains(name));
+    removed.filter(|name| running.as_ref().is_none_or(|it| it.contains(name))).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_policy::desired::Role;
     use ringbeat_policy::scene::beginning;
 
     use super::*;

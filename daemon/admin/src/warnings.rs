@@ -2,8 +2,8 @@
 
 use ringbeat_policy::desired::{Desired, Fence, Location, Resource, Role};
 
-use crate::edits::effective;
 use crate::inspection::Remark;
+use crate::resource_index::ResourceIndex;
 
 /// The most resources that one warning names.
 const NAMES_MAX: usize = 3;
@@ -12,8 +12,9 @@ const LEASED_DELAY_MS: u64 = 500;
 
 /// Names the resources that start elsewhere only after fencing, even with a majority. `None` if there are none.
 pub(crate) fn needing_fencing(desired: &Desired) -> Option<String> {
+    let index = ResourceIndex::new(desired);
     let needs_it = |it: &&Resource| {
-        desired.fence_of(&desired.whole(it), effective(desired, &it.name).fence, false) == Fence::Required
+        desired.fence_of(&desired.whole(it), index.meta(&it.name).fence, false) == Fence::Required
     };
     // Newest first, so that an edit is warned of the resource that it adds.
     let mut names = desired.resources.iter().rev().filter(needs_it).map(|it| it.name.as_str());
@@ -42,10 +43,9 @@ fn missing_fencing(desired: &Desired) -> Option<Remark> {
 }
 
 /// Nothing else delays the takeover of a primary or a unit under the lease, and a needless one may cost a rebuild.
-fn short_takeover_delay(desired: &Desired, name: &str) -> Option<Remark> {
-    let delay_ms: u64 = effective(desired, name).takeover_delay_ms.unwrap_or(desired.cluster.grace_period_ms);
-    let rewinds: bool =
-        desired.resources.iter().any(|resource| resource.name == name && resource.is_postgres());
+fn short_takeover_delay(desired: &Desired, index: &ResourceIndex<'_>, name: &str) -> Option<Remark> {
+    let delay_ms: u64 = index.meta(name).takeover_delay_ms.unwrap_or(desired.cluster.grace_period_ms);
+    let rewinds: bool = index.resource(name).is_some_and(Resource::is_postgres);
     (delay_ms < LEASED_DELAY_MS && !rewinds).then(|| Remark {
         is_error: false,
         of: Some(name.to_owned()),
@@ -73,13 +73,13 @@ pub fn shared_outlets(before: &Desired, after: &Desired, nodes: &[String]) -> Ve
 }
 
 /// Each member of a group adds its stickiness, so a ping check that moves one resource may never move two.
-fn outweighed_ping(desired: &Desired, location: &Location) -> Option<Remark> {
+fn outweighed_ping(desired: &Desired, index: &ResourceIndex<'_>, location: &Location) -> Option<Remark> {
     let name = location.rule.as_ref()?.score_attribute.as_ref()?;
     let reach = desired.reaches.iter().find(|it| it.name == *name && location.role.is_none())?;
     let highest: i64 = i64::from(reach.multiplier) * i64::try_from(reach.addresses.len()).ok()?;
     let members = desired.primitives_of(&location.resource);
     let stickiness: i64 =
-        members.iter().map(|it| effective(desired, it).stickiness()).map(|it| i64::from(it.value())).sum();
+        members.iter().map(|it| index.meta(it).stickiness()).map(|it| i64::from(it.value())).sum();
     let is_used = |it: &&Location| {
         it.resource == location.resource
             && it.rule.as_ref().is_some_and(|rule| rule.score_attribute.is_none())
@@ -95,15 +95,16 @@ fn outweighed_ping(desired: &Desired, location: &Location) -> Option<Remark> {
 
 /// All warnings about `desired`.
 pub fn warnings(desired: &Desired) -> Vec<Remark> {
+    let index = ResourceIndex::new(desired);
     let mut warnings = Vec::from_iter(missing_fencing(desired));
-    warnings.extend(desired.locations.iter().filter_map(|it| outweighed_ping(desired, it)));
-    warnings.extend(desired.leased_agents().filter_map(|name| short_takeover_delay(desired, name)));
+    warnings.extend(desired.locations.iter().filter_map(|it| outweighed_ping(desired, &index, it)));
+    warnings.extend(desired.leased_agents().filter_map(|name| short_takeover_delay(desired, &index, name)));
     for clone in desired.clones.iter().filter(|clone| clone.promotable) {
         let group = desired.groups.iter().find(|group| group.name == clone.of);
         let members = group.map_or(std::slice::from_ref(&clone.of), |group| &group.members);
         for resource in desired.resources.iter().filter(|resource| members.contains(&resource.name)) {
             let whole = desired.whole(resource);
-            if effective(desired, &resource.name).has_default_monitor() {
+            if index.meta(&resource.name).has_default_monitor() {
                 continue;
             }
             let is_monitored = |role: Role| whole.operations.iter().any(|it| it.watches(role));

@@ -55,8 +55,9 @@ pub(super) struct Overlap {
 impl Inventory {
     /// Ringbeat's own. Built-in services are left out, because Pacemaker has nothing to compare a command with.
     pub(super) fn of(desired: &Desired) -> Self {
+        let index = ringbeat_admin::resource_index::ResourceIndex::new(desired);
         let resources = desired.resources.iter().filter_map(|resource| {
-            let meta = ringbeat_admin::edits::effective(desired, &resource.name);
+            let meta = index.meta(&resource.name);
             if meta.is_managed == Some(false) || meta.maintenance == Some(true) {
                 return None;
             }

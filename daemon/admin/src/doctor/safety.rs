@@ -5,7 +5,7 @@ use ringbeat_policy::Status;
 use ringbeat_policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
 
 use super::{Finding, Health};
-use crate::edits::effective;
+use crate::resource_index::ResourceIndex;
 use crate::warnings::needing_fencing;
 
 /// OCF agents of disks that several nodes can write to.
@@ -43,11 +43,12 @@ pub fn lease_finding(desired: &Desired, status: Option<&Status>) -> Option<Findi
     }
 
     let names: String = leased.join(", ");
+    let index = ResourceIndex::new(desired);
     let is_unfenced_storage = |resource: &&Resource| {
         let whole = desired.whole(resource);
         let agent: &str =
             whole.agent.as_deref().and_then(|agent| agent.rsplit(':').next()).unwrap_or_default();
-        let fence: Fence = desired.fence_of(&whole, effective(desired, &resource.name).fence, false);
+        let fence: Fence = desired.fence_of(&whole, index.meta(&resource.name).fence, false);
         STORAGE_AGENTS.contains(&agent) && (fence != Fence::Required || !desired.cluster.stonith_enabled)
     };
     Some(match desired.resources.iter().find(is_unfenced_storage) {
@@ -157,8 +158,9 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
     }
     if !desired.cluster.stonith_enabled {
         let mut risks: Vec<&str> = Vec::new();
+        let index = ResourceIndex::new(desired);
         let is_unleased = |resource: &Resource| {
-            let said: Option<Fence> = effective(desired, &resource.name).fence;
+            let said: Option<Fence> = index.meta(&resource.name).fence;
             desired.fence_of(&desired.whole(resource), said, false) != Fence::Lease
         };
         if desired.resources.is_empty() || desired.resources.iter().any(is_unleased) {
