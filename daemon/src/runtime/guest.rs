@@ -66,3 +66,27 @@ impl Runtime {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use ringbeat_cluster::pause::Pause;
+
+    use super::*;
+    use crate::disk::electorate::saved_config;
+
+    #[test]
+    fn the_stored_files_of_a_guest_open() {
+        let state = tempfile::tempdir().unwrap();
+        fs::write(state.path().join("pauses"), include_str!("../../../tests/stored/guest-pauses")).unwrap();
+        fs::write(state.path().join("electorate"), include_str!("../../../tests/stored/guest-electorate"))
+            .unwrap();
+        assert_eq!(
+            read_pauses(state.path()).longest(),
+            Some(Pause { length_ms: 1225, time_s: 1_799_423_449, slot: 2 })
+        );
+        let config = saved_config(state.path(), Some("n1")).unwrap();
+        assert!(config.is_guest() && config.has_default_timing());
+    }
+}
