@@ -3,6 +3,7 @@
 mod adoption;
 mod client;
 mod costs;
+mod guests;
 mod mistakes;
 mod outages;
 
@@ -34,6 +35,7 @@ pub(crate) const TESTS: &[Test] = &[
     Test { name: "postgres/stale_copies", needs: PACKAGES, timeout: LONG, run: stale_copies },
     Test { name: "postgres/mistakes", needs: PACKAGES, timeout: LONG, run: mistakes::are_survived },
     Test { name: "postgres/full_disks", needs: PACKAGES, timeout: LONG, run: full_disks },
+    Test { name: "postgres/guests", needs: PACKAGES, timeout: LONG, run: guests::lose_no_write },
     Test { name: "postgres/asynchronous", needs: SERIES, timeout: LONG, run: asynchronous },
     Test { name: "postgres/drill", needs: SERIES, timeout: LONG, run: drill },
     Test { name: "postgres/from_paf", needs: SERIES, timeout: LONG, run: adoption::of_paf },
