@@ -99,6 +99,8 @@ pub(crate) enum ResourceVerb {
     /// Stop managing a resource: the cluster neither starts nor stops it.
     Unmanage(NameCase),
     /// Clear a resource's fail counts and failed actions.
+    ///
+    /// Without a resource, it also forgets the pauses of virtual machines that lengthen the wait before a failover.
     Cleanup {
         /// The resource, group or clone [default: all].
         name: Option<String>,
