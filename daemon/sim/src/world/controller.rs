@@ -60,8 +60,7 @@ pub(crate) fn read_as(story: &Story, slot: u8, is_calm: bool) -> impl Fn(&Entry)
 }
 
 fn read_error(story: &Story, slot: u8, is_calm: bool, entry: &Entry) -> Option<String> {
-    let is_first: bool =
-        story.value(&entry.change.value).is_some_and(|desired| Arc::ptr_eq(desired, &story.desired[0]));
+    let is_first: bool = story.value(&entry.change.value).is_some_and(|desired| *desired == story.desired[0]);
     (story.old_builds >> slot & 1 == 1 && !is_calm && !is_first).then(|| "it has an unknown key".to_owned())
 }
 

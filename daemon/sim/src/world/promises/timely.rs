@@ -2,7 +2,6 @@
 //! resources, and a double ends once its nodes can join each other.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use ringbeat_cluster::membership::choice::bits;
 use ringbeat_common::lease::{self, Words as _};
@@ -105,10 +104,7 @@ pub(crate) fn unable_to_read(world: &World) -> u64 {
             .iter()
             .filter_map(|machine| story.value(&machine.record.history.head()?.change.value))
     };
-    if story.old_builds != 0
-        && world.calm.is_none()
-        && heads().any(|desired| !Arc::ptr_eq(desired, &story.desired[0]))
-    {
+    if story.old_builds != 0 && world.calm.is_none() && heads().any(|desired| *desired != story.desired[0]) {
         story.old_builds
     } else {
         0
