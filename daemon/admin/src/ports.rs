@@ -86,7 +86,7 @@ impl PortFacts {
 /// For how long a NIC holds a received frame back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moderation {
-    /// `rx-usecs`. For e1000e, igb and igc, 1 to 3 choose an adaptive mode.
+    /// `rx-usecs`. For some of Intel's drivers, 1 to 3 choose an adaptive mode.
     pub rx_usecs: u32,
     /// `adaptive-rx`; none if the driver lacks it.
     pub is_adaptive: Option<bool>,
@@ -97,6 +97,13 @@ impl Moderation {
     #[must_use]
     pub fn turned_off(self) -> Self {
         Self { rx_usecs: 0, is_adaptive: self.is_adaptive.map(|_| false) }
+    }
+
+    /// Whether this driver holds frames back for 1 µs at most.
+    pub fn is_off(self, driver: &str) -> bool {
+        let is_one_a_mode: bool =
+            matches!(driver, "e1000" | "e1000e" | "igb" | "igbvf" | "igc" | "ixgbe" | "ixgbevf");
+        self.is_adaptive != Some(true) && self.rx_usecs <= u32::from(!is_one_a_mode)
     }
 }
 

@@ -15,6 +15,10 @@ impl NicDriver {
         Self(interface_driver(interface).unwrap_or_default())
     }
 
+    pub(super) fn name(&self) -> &str {
+        &self.0
+    }
+
     pub(super) fn replaces_without_reset(&self) -> bool {
         matches!(self.0.as_str(), "igb" | "ixgbe" | "i40e" | "mlx5_core" | "ena" | "vmxnet3" | "virtio_net")
     }
@@ -23,9 +27,10 @@ impl NicDriver {
         matches!(self.0.as_str(), "virtio_net" | "veth")
     }
 
-    /// Whether it changes interrupt moderation on the running NIC. ixgbe and mlx5 do not.
+    /// Whether it changes interrupt moderation on the running NIC. ixgbe does not, and neither does mlx5 in Linux 6.1.
     pub(super) fn moderates_without_reset(&self) -> bool {
-        matches!(self.0.as_str(), "e1000e" | "igb" | "igc" | "i40e" | "ice" | "ena" | "virtio_net")
+        matches!(self.0.as_str(), "e1000e" | "igb" | "igc" | "i40e" | "ice" | "tg3" | "ena" | "virtio_net")
+            || self.0 == "mlx5_core" && !is_before([6, 12])
     }
 
     /// Common drivers that are known to have no native XDP. Of others the kernel says so when it is tried.

@@ -119,12 +119,15 @@ impl Ethtool {
         self.read(COALESCE_GET, ifindex, moderation)
     }
 
-    pub(crate) fn set_moderation(&mut self, ifindex: u32, wanted: Moderation) -> Result<(), NetlinkError> {
-        // The kernel refuses an attribute that the driver lacks, even with its present value.
-        let adaptive = wanted.is_adaptive.map(|is_on| attribute(COALESCE_USE_ADAPTIVE_RX, &[is_on.into()]));
-        let usecs: Vec<u8> = attribute(COALESCE_RX_USECS, &wanted.rx_usecs.to_ne_bytes());
-        self.exchange(COALESCE_SET, &[header(ifindex), usecs, adaptive.unwrap_or_default()].concat())
-            .map(drop)
+    pub(crate) fn set_rx_usecs(&mut self, ifindex: u32, rx_usecs: u32) -> Result<(), NetlinkError> {
+        let value: Vec<u8> = attribute(COALESCE_RX_USECS, &rx_usecs.to_ne_bytes());
+        self.exchange(COALESCE_SET, &[header(ifindex), value].concat()).map(drop)
+    }
+
+    /// The kernel refuses this for a driver without the setting, whatever the value.
+    pub(crate) fn set_adaptive_rx(&mut self, ifindex: u32, is_on: bool) -> Result<(), NetlinkError> {
+        let value: Vec<u8> = attribute(COALESCE_USE_ADAPTIVE_RX, &[is_on.into()]);
+        self.exchange(COALESCE_SET, &[header(ifindex), value].concat()).map(drop)
     }
 
     pub(crate) fn energy_saving(&mut self, ifindex: u32) -> Option<EnergySaving> {

@@ -16,10 +16,12 @@ struct Line {
     /// Since the boot, in the order of [`InterruptTable::cpus`].
     counts: Vec<u64>,
     name: String,
+    /// Several devices use this line.
+    is_shared: bool,
 }
 
 pub(super) struct InterruptTable {
-    /// The online CPUs.
+    /// The online CPUs that are not reserved.
     cpus: Vec<u32>,
     lines: Vec<Line>,
 }
@@ -27,19 +29,25 @@ pub(super) struct InterruptTable {
 impl InterruptTable {
     pub(super) fn read() -> Self {
         let mut table = Self::parse(&fs::read_to_string("/proc/interrupts").unwrap_or_default());
-        // An isolated CPU is quiet because a program has it for itself.
-        let isolated: String = fs::read_to_string("/sys/devices/system/cpu/isolated").unwrap_or_default();
-        for column in (0..table.cpus.len())
-            .rev()
-            .filter(|column| is_listed(&isolated, table.cpus[*column]))
-            .collect::<Vec<usize>>()
-        {
-            table.cpus.remove(column);
-            for line in &mut table.lines {
-                line.counts.remove(column);
+        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+        let reserved = ["isolated", "nohz_full"].map(|name| read(&format!("/sys/devices/system/cpu/{name}")));
+        let usual: String = read("/proc/irq/default_smp_affinity");
+        // A reserved CPU is quiet because a program has it for itself.
+        table.retain_cpus(|cpu| {
+            !reserved.iter().any(|list| is_listed(list, cpu)) && (usual.is_empty() || is_in_mask(&usual, cpu))
+        });
+        table
+    }
+
+    fn retain_cpus(&mut self, is_kept: impl Fn(u32) -> bool) {
+        for column in (0..self.cpus.len()).rev() {
+            if !is_kept(self.cpus[column]) {
+                self.cpus.remove(column);
+                for line in &mut self.lines {
+                    line.counts.remove(column);
+                }
             }
         }
-        table
     }
 
     fn parse(text: &str) -> Self {
@@ -53,6 +61,7 @@ impl InterruptTable {
                 number: words.first()?.strip_suffix(':')?.parse().ok()?,
                 counts: counts.collect::<Option<_>>()?,
                 name: (*words.last()?).to_owned(),
+                is_shared: words.iter().any(|word| word.ends_with(',')),
             })
         };
         Self { lines: lines.filter_map(parse_line).collect(), cpus }
@@ -86,9 +95,31 @@ impl InterruptTable {
         Some(interrupt)
     }
 
-    /// The CPU that other devices interrupt least; none if there is no choice.
-    pub(super) fn quietest_cpu(&self, own: &BTreeSet<u32>) -> Option<u32> {
-        self.quietest_column(own).filter(|_| self.cpus.len() > 1).map(|column| self.cpus[column])
+    /// The interrupts of a NIC that serve no other device, and no other port of its card.
+    pub(super) fn exclusive_to(&self, interface: &str, ifindex: u32) -> BTreeSet<u32> {
+        let ports = device_directory(interface, ifindex).and_then(|it| fs::read_dir(it.join("device/net")).ok());
+        if ports.is_some_and(|ports| ports.count() > 1) {
+            return BTreeSet::new();
+        }
+        let mut numbers: BTreeSet<u32> = numbers_of(interface, ifindex);
+        numbers.retain(|number| !self.lines.iter().any(|line| line.number == *number && line.is_shared));
+        numbers
+    }
+
+    /// The CPU of the busiest of these interrupts that may run on only one.
+    pub(super) fn pinned_cpu(&self, own: &BTreeSet<u32>) -> Option<u32> {
+        let pinned = self.lines.iter().filter(|line| own.contains(&line.number)).filter_map(|line| {
+            let cpu: u32 = fs::read_to_string(affinity_file(line.number)).ok()?.trim().parse().ok()?;
+            Some((line.counts.iter().sum::<u64>(), cpu))
+        });
+        pinned.max().map(|(_, cpu)| cpu)
+    }
+
+    /// Of the CPUs that are least often in `taken`, the one that other devices interrupt least. None if there is no choice.
+    pub(super) fn quietest_cpu(&self, own: &BTreeSet<u32>, taken: &[u32]) -> Option<u32> {
+        let links_on = |column: usize| taken.iter().filter(|cpu| **cpu == self.cpus[column]).count();
+        let best = (0..self.cpus.len()).min_by_key(|column| (links_on(*column), self.load(*column, own)));
+        best.filter(|_| self.cpus.len() > 1).map(|column| self.cpus[column])
     }
 
     fn quietest_column(&self, own: &BTreeSet<u32>) -> Option<usize> {
@@ -106,6 +137,16 @@ fn is_listed(list: &str, cpu: u32) -> bool {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         matches!((first.parse::<u32>(), last.parse::<u32>()), (Ok(first), Ok(last)) if (first..=last).contains(&cpu))
     })
+}
+
+/// Whether a mask such as `ff,00000003` has a CPU.
+fn is_in_mask(mask: &str, cpu: u32) -> bool {
+    let mut digits = mask.chars().rev().filter_map(|digit| digit.to_digit(16));
+    digits.nth(cpu as usize / 4).is_some_and(|digit| digit >> (cpu % 4) & 1 == 1)
+}
+
+pub(super) fn affinity_file(number: u32) -> String {
+    format!("/proc/irq/{number}/smp_affinity_list")
 }
 
 /// An interface's directory in sysfs, unless that shows another network namespace.
@@ -147,7 +188,23 @@ mod tests {
             Interrupt { number: 31, cpu: 0, quieter_cpu: Some(2), neighbour: "eth0-rx-0".to_owned() };
         assert_eq!(table.busiest(&own, |_| None), Some(crowded));
         assert_eq!(table.busiest(&own, |_| Some(2)).unwrap().quieter_cpu, None);
-        assert_eq!((table.quietest_cpu(&own), table.busiest(&BTreeSet::new(), |_| None)), (Some(2), None));
+        assert_eq!((table.quietest_cpu(&own, &[]), table.busiest(&BTreeSet::new(), |_| None)), (Some(2), None));
+    }
+
+    #[test]
+    fn each_link_gets_its_own_cpu_while_there_is_one() {
+        let (table, own) = (InterruptTable::parse(TABLE), BTreeSet::from([30, 31]));
+        let chosen = [&[2][..], &[0], &[0, 2]].map(|taken| table.quietest_cpu(&own, taken));
+        assert_eq!(chosen, [Some(0), Some(2), Some(2)]);
+    }
+
+    #[test]
+    fn a_cpu_outside_the_default_affinity_is_not_chosen() {
+        let mut table = InterruptTable::parse("CPU0 CPU1 CPU33\n 9: 70 60 0 IO-APIC 9-fasteoi usb1, eth0\n");
+        assert_eq!(table.quietest_cpu(&BTreeSet::new(), &[]), Some(33));
+        assert!(table.lines[0].is_shared && is_in_mask("02,00000000\n", 33));
+        table.retain_cpus(|cpu| is_in_mask("00,00000003\n", cpu));
+        assert_eq!(table.quietest_cpu(&BTreeSet::new(), &[]), Some(1));
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod addresses;
 mod facts;
 mod idle;
 mod interrupts;
+mod moderation;
 mod refusal;
 mod tuning;
 mod wires;

@@ -1,5 +1,5 @@
 //! `tune = true`: turns interrupt moderation and energy-efficient Ethernet off on a dedicated NIC, and moves its interrupts to a
-//! quiet CPU.
+//! quiet CPU that no other link uses.
 //!
 //! A note beside the control socket has the former settings, so that a later daemon's clean shutdown restores them too. It is
 //! written before any change. A change that can reset the link is made only before the link is in use, or after the shutdown.
@@ -14,7 +14,8 @@ use ringbeat_core::node::state_files::RuntimeFile;
 use serde::{Deserialize, Serialize};
 
 use super::super::driver::NicDriver;
-use super::interrupts::{InterruptTable, numbers_of};
+use super::interrupts::{InterruptTable, affinity_file, numbers_of};
+use super::moderation::{self, EthtoolNic};
 use crate::disk::persist::StateFile;
 use crate::netstack::netlink::Ethtool;
 use crate::sys::socket::interface_name;
@@ -36,6 +37,7 @@ struct FormerSettings {
 
 /// A NIC of a link, as the network thread sees it.
 pub(in crate::network) struct TunedNic {
+    pub(in crate::network) link: u8,
     pub(in crate::network) ifindex: u32,
     /// Its link has `tune`, and it carries nothing else.
     pub(in crate::network) is_wanted: bool,
@@ -84,7 +86,7 @@ impl NicTuner {
         for ifindex in before.keys().chain(self.known.keys()).copied().collect::<BTreeSet<u32>>() {
             let is_live: bool = !self.used.insert(ifindex) || starts_live;
             match [&before, &self.known].map(|state| state.get(&ifindex) == Some(&true)) {
-                [false, true] => tune(&self.note, ifindex, is_live),
+                [false, true] => tune(&self.note, ifindex, is_live, &cpus_of_other_links(nics, ifindex)),
                 [true, false] => {
                     // A NIC that has left its link may carry other traffic too.
                     let is_dedicated: bool = nics.iter().any(|nic| nic.ifindex == ifindex && !nic.is_shared);
@@ -103,10 +105,23 @@ impl NicTuner {
 pub(super) fn restore_all(config: &Config) {
     *IS_FINAL.lock().unwrap_or_else(PoisonError::into_inner) = true;
     let note: StateFile = note_of(config);
+    let mut has_failed: bool = false;
     for (ifindex, former) in read(&note) {
-        restore(&note, ifindex, if former.is_shared { NicUse::OtherTraffic } else { NicUse::Nothing });
+        let usage: NicUse = if former.is_shared { NicUse::OtherTraffic } else { NicUse::Nothing };
+        has_failed |= !restore(&note, ifindex, usage);
     }
-    note.remove();
+    // Otherwise the next daemon would take the tuned settings for the former ones.
+    if !has_failed {
+        note.remove();
+    }
+}
+
+/// The CPU to which each other link's NIC is pinned. The kernel is asked, because an earlier daemon may have set it.
+fn cpus_of_other_links(nics: &[TunedNic], ifindex: u32) -> Vec<u32> {
+    let link: Option<u8> = nics.iter().find(|nic| nic.ifindex == ifindex).map(|nic| nic.link);
+    let table = InterruptTable::read();
+    let cpu_of = |nic: &TunedNic| table.pinned_cpu(&numbers_of(&interface_name(nic.ifindex)?, nic.ifindex));
+    nics.iter().filter(|nic| Some(nic.link) != link).filter_map(cpu_of).collect()
 }
 
 fn note_of(config: &Config) -> StateFile {
@@ -124,15 +139,12 @@ fn record(note: &StateFile, ifindex: u32, former: &FormerSettings) -> std::io::R
     note.write(&serde_json::to_string(&all)?)
 }
 
-fn affinity_file(number: u32) -> String {
-    format!("/proc/irq/{number}/smp_affinity_list")
-}
-
-fn tune(note: &StateFile, ifindex: u32, is_live: bool) {
+fn tune(note: &StateFile, ifindex: u32, is_live: bool, taken_cpus: &[u32]) {
     let (Some(interface), Ok(mut ethtool)) = (interface_name(ifindex), Ethtool::open()) else { return };
-    let is_moderated: Option<Moderation> = ethtool.moderation(ifindex).filter(|now| *now != now.turned_off());
+    let driver = NicDriver::of(&interface);
+    let is_moderated: Option<Moderation> = ethtool.moderation(ifindex).filter(|now| !now.is_off(driver.name()));
     let saves_energy: bool = ethtool.energy_saving(ifindex).is_some_and(|state| state.is_enabled);
-    let may_moderate: bool = !is_live || NicDriver::of(&interface).moderates_without_reset();
+    let may_moderate: bool = !is_live || driver.moderates_without_reset();
     let (moderation, ends_saving) = (is_moderated.filter(|_| may_moderate), saves_energy && !is_live);
     if (moderation, ends_saving) != (is_moderated, saves_energy) {
         tracing::warn!(
@@ -140,14 +152,17 @@ fn tune(note: &StateFile, ifindex: u32, is_live: bool) {
             "some tuning would reset the link; it waits until ringbeatd is stopped and started"
         );
     }
-    let numbers: BTreeSet<u32> = numbers_of(&interface, ifindex);
-    let cpu: Option<u32> = InterruptTable::read().quietest_cpu(&numbers);
+    let table = InterruptTable::read();
+    let numbers: BTreeSet<u32> = table.exclusive_to(&interface, ifindex);
+    let cpu: Option<u32> = table.quietest_cpu(&numbers, taken_cpus).filter(|_| !numbers.is_empty());
 
     // After a crash, the note has the settings from before the first daemon.
     let mut former: FormerSettings = read(note).remove(&ifindex).unwrap_or_default();
     former.moderation = former.moderation.or(moderation);
     former.had_energy_saving |= ends_saving;
     former.is_shared = false;
+    // A driver may have allocated its interrupts anew, and another device may have the former numbers.
+    former.affinities.retain(|number, _| numbers.contains(number));
     for number in numbers.iter().copied().filter(|_| cpu.is_some()) {
         if let Ok(list) = fs::read_to_string(affinity_file(number)) {
             former.affinities.entry(number).or_insert(list);
@@ -157,10 +172,15 @@ fn tune(note: &StateFile, ifindex: u32, is_live: bool) {
         return tracing::warn!(interface, %error, "cannot record the NIC's settings, so it is not tuned");
     }
 
-    if let Some(Err(error)) = moderation.map(|now| ethtool.set_moderation(ifindex, now.turned_off())) {
+    let mut has_failed: bool = false;
+    if moderation.is_some()
+        && let Err(error) = moderation::turn_off(&mut EthtoolNic { ethtool: &mut ethtool, ifindex }, driver.name())
+    {
+        has_failed = true;
         tracing::warn!(interface, %error, "cannot turn interrupt moderation off");
     }
     if ends_saving && let Err(error) = ethtool.set_energy_saving(ifindex, false) {
+        has_failed = true;
         tracing::warn!(interface, %error, "cannot turn energy-efficient Ethernet off");
     }
     if let Some(cpu) = cpu {
@@ -169,29 +189,35 @@ fn tune(note: &StateFile, ifindex: u32, is_live: bool) {
             let _ = fs::write(affinity_file(*number), cpu.to_string());
         }
     }
-    if former != FormerSettings::default() {
+    if former != FormerSettings::default() && !has_failed {
         tracing::info!(interface, cpu, "the NIC is tuned for low latency");
     }
 }
 
-/// What could reset a live link stays in the note.
-fn restore(note: &StateFile, ifindex: u32, usage: NicUse) {
+/// What could reset a live link stays in the note, and so does what the driver has refused. Returns false after such a refusal.
+fn restore(note: &StateFile, ifindex: u32, usage: NicUse) -> bool {
     let is_live: bool = usage != NicUse::Nothing;
-    let Some(mut former) = read(note).remove(&ifindex) else { return };
-    let (Some(interface), Ok(mut ethtool)) = (interface_name(ifindex), Ethtool::open()) else { return };
+    let Some(mut former) = read(note).remove(&ifindex) else { return true };
+    let (Some(interface), Ok(mut ethtool)) = (interface_name(ifindex), Ethtool::open()) else { return true };
+    let numbers: BTreeSet<u32> = InterruptTable::read().exclusive_to(&interface, ifindex);
     for (number, list) in std::mem::take(&mut former.affinities) {
-        let _ = fs::write(affinity_file(number), list);
+        if numbers.contains(&number) {
+            let _ = fs::write(affinity_file(number), list);
+        }
     }
+    let mut is_restored: bool = true;
     let may_moderate: bool = !is_live || NicDriver::of(&interface).moderates_without_reset();
-    if let Some(moderation) = former.moderation.take_if(|_| may_moderate)
-        && let Err(error) = ethtool.set_moderation(ifindex, moderation)
+    if let Some(wanted) = former.moderation.take_if(|_| may_moderate)
+        && let Err(error) = moderation::set(&mut EthtoolNic { ethtool: &mut ethtool, ifindex }, wanted)
     {
-        tracing::warn!(interface, %error, rx_usecs = moderation.rx_usecs, "cannot restore interrupt moderation");
+        (former.moderation, is_restored) = (Some(wanted), false);
+        tracing::warn!(interface, %error, rx_usecs = wanted.rx_usecs, "cannot restore interrupt moderation");
     }
     if !is_live
         && std::mem::take(&mut former.had_energy_saving)
         && let Err(error) = ethtool.set_energy_saving(ifindex, true)
     {
+        (former.had_energy_saving, is_restored) = (true, false);
         tracing::warn!(interface, %error, "cannot turn energy-efficient Ethernet on again");
     }
     former.is_shared =
@@ -203,4 +229,5 @@ fn restore(note: &StateFile, ifindex: u32, usage: NicUse) {
         );
     }
     let _ = record(note, ifindex, &former);
+    is_restored
 }

@@ -327,11 +327,14 @@ fn latency_settings(node: &NodeSurvey, nic: &PortFacts) -> Vec<Finding> {
         Finding::new(check, Health::Warning, found, format!("run `{command}` on {}, {OR_TUNE}", node.name))
     };
     let mut findings: Vec<Finding> = Vec::new();
-    if let Some(moderation) = nic.moderation.filter(|moderation| *moderation != moderation.turned_off()) {
-        let adaptive: &str = if moderation.is_adaptive == Some(true) { " adaptive-rx off" } else { "" };
+    if let Some(moderation) = nic.moderation.filter(|moderation| !moderation.is_off(&nic.driver)) {
+        // Some drivers refuse or ignore the delay in the request that ends the adaptive mode.
+        let is_adaptive: bool = moderation.is_adaptive == Some(true);
+        let first: String = if is_adaptive { format!("ethtool -C {word} adaptive-rx off && ") } else { String::new() };
+        let least: u32 = u32::from(nic.driver == "tg3");
         let found: String =
             format!("{place} holds received frames back ({})", super::report::moderation_text(moderation));
-        findings.push(warning("moderation", found, format!("ethtool -C {word}{adaptive} rx-usecs 0")));
+        findings.push(warning("moderation", found, format!("{first}ethtool -C {word} rx-usecs {least}")));
     }
     if nic.energy_saving.is_some_and(|state| state.is_enabled) {
         let found: String =
@@ -448,7 +451,7 @@ mod tests {
         nodes[1].links[1].datapath.is_shared = true;
         let wanted = [
             "share the card 0000:03:00",
-            "`ethtool -C a adaptive-rx off rx-usecs 0` on n2",
+            "`ethtool -C a adaptive-rx off && ethtool -C a rx-usecs 0` on n2",
             "`ethtool --set-eee a eee off`",
             "`echo 2 >/proc/irq/31/smp_affinity_list`",
             "`cpupower idle-set -D 11`",
