@@ -150,6 +150,8 @@ pub struct ProbedPort {
     pub has_carrier: bool,
     /// The ports whose frames it has received, each with the number that its node was given.
     pub hears: Vec<(u8, String)>,
+    /// It has received ARP packets of a machine that took no part in the probe.
+    pub hears_other_hosts: bool,
     /// An interface of the same node that has an address, was not probed, and has received its frames.
     pub heard_by: Option<String>,
 }

@@ -24,6 +24,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "cabling/two_switches", needs: ALONE, timeout: LONG, run: two_switches },
     Test { name: "cabling/mesh", needs: ALONE, timeout: LONG, run: mesh },
     Test { name: "cabling/added_link", needs: ALL, timeout: LONG, run: added_link },
+    Test { name: "cabling/ports_of_others", needs: ALL, timeout: LONG, run: ports_of_others },
 ];
 
 const SETUP: &str = "setup lab n1 n2 n3 --timeout 2s";
@@ -150,4 +151,27 @@ fn added_link(ctx: &mut Ctx) -> Result<()> {
     n3.stop(PATIENCE)?;
     ensure!(!has_address()?, "the address is left");
     serving.judge()
+}
+
+fn ports_of_others(ctx: &mut Ctx) -> Result<()> {
+    let script = "set -e; for port in hb0 hb1 hb2; do ip address flush dev $port; done";
+    let lab = new_hosts(LabSpec { links: 3, ..ctx.spec() }, script)?;
+    let (n1, switch) = (lab.node("n1")?, lab.node("switch")?);
+
+    ctx.step("a silent container has a macvlan on a port");
+    let script = "set -e; unshare --net sleep 60 >/dev/null 2>&1 & sleep 0.3; \
+                  ip link add link hb0 name inside netns $! type macvlan mode passthru nopromisc; \
+                  nsenter -t $! -n sh -c 'echo 1 >/proc/sys/net/ipv6/conf/inside/disable_ipv6; ip link set inside up'; \
+                  ringbeatd --list-ports; nsenter -t $! -n ip link delete inside; kill $!";
+    let listed: HostPorts = serde_json::from_str(&output(&n1, script)?)?;
+    let unused = ["hb0", "hb1"].map(|name| listed.port(name).map(|port| port.is_unused));
+    ensure!(unused == [Some(false), Some(true)], "{listed:?}");
+
+    ctx.step("one port has no cable, and one switch has another host");
+    shell(&switch, "ip link set n2l2 down")?;
+    shell(&switch, "ip address add 192.0.2.1/24 dev br1; setsid -f ping -qi 0.2 -w 60 192.0.2.2 >/dev/null 2>&1")?;
+    let (_, said) = cluster_output(&lab, &format!("{SETUP} --check"))?;
+    ensure!(said.contains("no carrier on hb2 on n2;"), "{said}");
+    ensure!(said.matches("other hosts").count() == 1 && said.contains("hb1 on n3 are on a network with"), "{said}");
+    lab.down()
 }

@@ -17,6 +17,8 @@ use crate::sys::socket::{interface_bus, interface_driver};
 /// A port that sends more than so many packets in this time has a user. LLDP sends fewer.
 const TRAFFIC_WATCH: Duration = Duration::from_millis(250);
 const QUIET_PACKETS_MAX: u64 = 2;
+/// That of 224.0.0.1.
+const ALL_HOSTS_MAC: &str = "01005e000001";
 
 /// Changes nothing.
 pub(crate) fn list_ports() -> Result<HostPorts, NetlinkError> {
@@ -34,7 +36,7 @@ pub(crate) fn list_ports() -> Result<HostPorts, NetlinkError> {
             bus: interface_bus(name).unwrap_or_default(),
             lower: members.chain(parent).map(|lower| lower.name.clone()).collect(),
             is_unused: has_no_user(&interfaces, interface),
-            is_up: fault.is_none_or(|fault| fault == NO_CARRIER),
+            is_up: is_up(fault),
             has_carrier: fault.is_none(),
             ..PortFacts::default()
         };
@@ -64,17 +66,36 @@ fn has_no_user(interfaces: &Interfaces, port: &Interface) -> bool {
         .addresses
         .iter()
         .any(|(address, ifindex)| *ifindex == port.ifindex && !is_automatic(address));
-    if is_stacked || has_address || port.is_tapped {
+    if is_stacked || has_address || port.is_tapped || has_foreign_child(port) {
         return false;
     }
     let directory = device_directory(&port.name, port.ifindex);
     let is_wireless: bool = directory.as_ref().is_some_and(|directory| directory.join("wireless").exists());
-    let has_functions = |directory: &Path| {
-        fs::read_to_string(directory.join("device/sriov_numvfs")).is_ok_and(|count| count.trim() != "0")
+    // A virtual function on its host waits for a guest. In that guest it has no `physfn`.
+    let is_of_sriov = |directory: &Path| {
+        directory.join("device/physfn").exists()
+            || fs::read_to_string(directory.join("device/sriov_numvfs")).is_ok_and(|count| count.trim() != "0")
     };
     !is_wireless
-        && !directory.as_deref().is_some_and(has_functions)
+        && !directory.as_deref().is_some_and(is_of_sriov)
         && matches!(Netlink::has_routes(port.ifindex), Ok(false))
+}
+
+/// Whether a macvlan, ipvlan or VLAN in another network namespace uses the port.
+///
+/// No listing of this namespace shows such a child. But each interface that is up joins the group of all hosts, and a child passes its
+/// groups on to its parent, which counts their users.
+fn has_foreign_child(port: &Interface) -> bool {
+    let table: String = fs::read_to_string("/proc/thread-self/net/dev_mcast").unwrap_or_default();
+    let users: Option<u32> = table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<&str>>()[..] {
+        [_, name, users, _, ALL_HOSTS_MAC] if name == port.name => users.parse().ok(),
+        _ => None,
+    });
+    users.is_some_and(|users| users > u32::from(is_up(carrier::fault(&port.name))))
+}
+
+fn is_up(fault: Option<&str>) -> bool {
+    fault.is_none_or(|fault| fault == NO_CARRIER)
 }
 
 /// PPPoE and programs with packet sockets use a port without configuring it.

@@ -19,6 +19,7 @@ use crate::sys::packet::PacketSocket;
 use crate::sys::socket::interface_index;
 
 const ETHERTYPE: u16 = 0x88b5;
+const ETHERTYPE_ARP: u16 = 0x0806;
 const MAGIC: &[u8; 8] = b"RBWIRES1";
 /// The Ethernet header, the magic, the run's token, the node's number and the port's name with its closing zero.
 const TOKEN_AT: usize = 14 + MAGIC.len();
@@ -89,6 +90,10 @@ struct Prober<'a> {
     socket: PacketSocket,
     frame: [u8; FRAME_BYTES],
     hears: BTreeSet<(u8, String)>,
+    arp_socket: PacketSocket,
+    /// The source addresses of this run's frames, and those of ARP packets.
+    prober_macs: BTreeSet<[u8; 6]>,
+    arp_macs: BTreeSet<[u8; 6]>,
     _raised: Option<RaisedPort>,
 }
 
@@ -128,6 +133,7 @@ pub(crate) fn probe_ports(request: ProbeRequest, names: &[String]) -> Result<Vec
         name: prober.name.to_owned(),
         has_carrier: carrier::fault(prober.name).is_none(),
         hears: prober.hears.iter().cloned().collect(),
+        hears_other_hosts: !prober.arp_macs.is_subset(&prober.prober_macs),
         heard_by: listeners
             .iter()
             .find(|listener| listener.hears.contains(&(request.node, prober.name.to_owned())))
@@ -158,18 +164,38 @@ impl<'a> Prober<'a> {
         for (byte, value) in frame.iter_mut().zip(parts.concat()) {
             *byte = value;
         }
-        Ok(Self { name, socket, frame, hears: BTreeSet::new(), _raised: raised })
+        Ok(Self {
+            name,
+            socket,
+            frame,
+            hears: BTreeSet::new(),
+            arp_socket: PacketSocket::open(ifindex, ETHERTYPE_ARP).map_err(failed)?,
+            prober_macs: BTreeSet::new(),
+            arp_macs: BTreeSet::new(),
+            _raised: raised,
+        })
     }
 
     fn listen(&mut self) {
         let mut frame: [u8; FRAME_BYTES] = [0; FRAME_BYTES];
         for _ in 0..HEARD_MAX {
-            let Ok(length) = self.socket.receive(&mut frame) else { return };
+            let Ok(length) = self.socket.receive(&mut frame) else { break };
             let is_of_run: bool = length == FRAME_BYTES && frame[14..NODE_AT] == self.frame[14..NODE_AT];
             if is_of_run && self.hears.len() < HEARD_MAX {
                 let name: &[u8] = frame[NAME_AT..].split(|byte| *byte == 0).next().unwrap_or_default();
                 self.hears.insert((frame[NODE_AT], String::from_utf8_lossy(name).into_owned()));
+                self.prober_macs.insert(source_mac(&frame));
             }
         }
+        for _ in 0..HEARD_MAX {
+            if self.arp_macs.len() == HEARD_MAX || self.arp_socket.receive(&mut frame).is_err() {
+                break;
+            }
+            self.arp_macs.insert(source_mac(&frame));
+        }
     }
+}
+
+fn source_mac(frame: &[u8; FRAME_BYTES]) -> [u8; 6] {
+    std::array::from_fn(|at| frame[6 + at])
 }

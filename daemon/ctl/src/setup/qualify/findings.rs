@@ -397,8 +397,8 @@ mod tests {
                 nodes[usize::from(port.0)].probed.push(ProbedPort {
                     name: port.1.clone(),
                     has_carrier: true,
-                    heard_by: None,
                     hears,
+ ..ProbedPort::default()
                 });
             }
         }

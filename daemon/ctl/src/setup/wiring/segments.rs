@@ -49,6 +49,7 @@ impl Cabling {
         let mut segments: Vec<Segment> = cabling.find_segments(nodes, probed);
         let whole: Vec<Segment> = segments.extract_if(.., |segment| segment.len() == nodes.len()).collect();
         cabling.notes.extend(crossings(nodes, &whole));
+        cabling.notes.extend(whole.iter().chain(&segments).filter_map(|it| other_hosts(nodes, probed, it)));
         cabling.links.extend(whole.iter().map(|segment| WiredLink::of(segment, nodes.len())));
         while let Some(mesh) = take_mesh(&mut segments, nodes.len()) {
             cabling.links.push(mesh);
@@ -79,6 +80,7 @@ impl Cabling {
             .flat_map(|(node, ports)| ports.iter().map(move |port| (node, port)))
             .collect();
         all.sort_by_key(|(node, port)| (*node, &port.name));
+        let mut dark: Vec<String> = Vec::new();
         for (node, port) in all {
             // With an address it would answer ARP for that interface too, and draw its traffic.
             if let Some(used) = &port.heard_by {
@@ -99,8 +101,14 @@ impl Cabling {
                 None if port.has_carrier || !port.hears.is_empty() => {
                     segments.push(Segment::from([(node, port.name.clone())]));
                 }
-                None => {}
+                None => dark.push(format!("{} on {}", port.name, nodes[node])),
             }
+        }
+        if !dark.is_empty() {
+            self.notes.push(format!(
+                "no carrier on {}; if one of these is cabled, bring it up, wait for its carrier, and repeat this command",
+                dark.join(", ")
+            ));
         }
         for lone in segments.extract_if(.., |segment| segment.len() == 1) {
             let port: String = list(nodes, &lone);
@@ -110,6 +118,19 @@ impl Cabling {
         }
         segments
     }
+}
+
+/// A BMC that shares a port sends nothing through the host, so only its neighbours give it away.
+fn other_hosts(nodes: &[&str], probed: &[Vec<ProbedPort>], segment: &Segment) -> Option<String> {
+    let hears_others = |(node, name): (&usize, &String)| {
+        probed[*node].iter().any(|port| port.name == *name && port.hears_other_hosts)
+    };
+    segment.iter().any(hears_others).then(|| {
+        format!(
+            "{} are on a network with other hosts; if it is that of the BMCs, heartbeats and fencing fail together",
+            list(nodes, segment)
+        )
+    })
 }
 
 fn left_out(port: &str, node: &str, other: &str) -> String {
@@ -178,8 +199,8 @@ mod tests {
                 probed[usize::from(port.0)].push(ProbedPort {
                     name: port.1.clone(),
                     has_carrier: true,
-                    heard_by: None,
                     hears,
+ ..ProbedPort::default()
                 });
             }
         }
@@ -209,7 +230,7 @@ mod tests {
         for first in 0..2 {
             let end = |node: u8| {
                 let hears = vec![(1 - node, "a".to_owned())];
-                vec![ProbedPort { name: "a".to_owned(), has_carrier: node == first, heard_by: None, hears }]
+                vec![ProbedPort { name: "a".to_owned(), has_carrier: node == first, hears, ..ProbedPort::default() }]
             };
             let found = Cabling::new(&["n0", "n1"], &[end(0), end(1)]);
             assert!(found.links.len() == 1 && found.notes.is_empty(), "{found:?}");
@@ -239,9 +260,22 @@ mod tests {
     }
 
     #[test]
+    fn ports_without_a_carrier_and_networks_with_other_hosts_are_named() {
+        let ports = |node: u8| {
+            let hears = vec![(1 - node, "a".to_owned())];
+            let shared = ProbedPort { name: "a".to_owned(), hears, hears_other_hosts: node == 1, ..ProbedPort::default() };
+            vec![shared, ProbedPort { name: "b".to_owned(), ..ProbedPort::default() }]
+        };
+        let Cabling { links, notes } = Cabling::new(&["n0", "n1"], &[ports(0), ports(1)]);
+        assert!(links.len() == 1 && notes.len() == 2, "{notes:?}");
+        assert!(notes[0].starts_with("no carrier on b on n0, b on n1;"), "{notes:?}");
+        assert!(notes[1].starts_with("a on n0 and a on n1 are on a network with other hosts"), "{notes:?}");
+    }
+
+    #[test]
     fn a_cable_that_works_one_way_is_no_link() {
         let port = |hears: Vec<(u8, String)>| {
-            vec![ProbedPort { name: "a".to_owned(), has_carrier: true, heard_by: None, hears }]
+            vec![ProbedPort { name: "a".to_owned(), has_carrier: true, hears, ..ProbedPort::default() }]
         };
         let found = Cabling::new(&["n0", "n1"], &[port(vec![(1, "a".to_owned())]), port(vec![])]);
         assert_eq!((found.links.len(), found.notes.len()), (0, 2));
