@@ -8,6 +8,42 @@ pub const IDLE_EXIT_MAX_US: u32 = 10;
 /// It does so if a link's interval is at most this long, as at the profiles `fast` and `metal`, in µs.
 pub const FAST_INTERVAL_US: u32 = 1000;
 
+/// The file by which `ringbeatd --reserve-ports` keeps NetworkManager off the ports.
+pub const NETWORK_MANAGER_FILE: &str = "/etc/NetworkManager/conf.d/90-ringbeat.conf";
+/// The same for systemd-networkd, which uses the first file that matches.
+pub const NETWORKD_FILE: &str = "/etc/systemd/network/00-ringbeat.network";
+
+/// A service that configures the host's interfaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortManager {
+    /// By default it tries DHCP on each port with a carrier.
+    NetworkManager,
+    /// systemd-networkd, for the ports that a `.network` file matches.
+    Networkd,
+}
+
+impl PortManager {
+    /// Both.
+    pub const ALL: [Self; 2] = [Self::NetworkManager, Self::Networkd];
+
+    /// The name of its unit, without `.service`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::NetworkManager => "NetworkManager",
+            Self::Networkd => "systemd-networkd",
+        }
+    }
+}
+
+/// A port that both the daemon and a manager configure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ManagedPort {
+    /// As `ip link` shows it.
+    pub interface: String,
+    /// That manager.
+    pub manager: PortManager,
+}
+
 /// The answer of `ringbeatd --list-ports`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -16,6 +52,8 @@ pub struct HostPorts {
     pub ports: Vec<PortFacts>,
     /// None without a cpuidle driver.
     pub idle: Option<IdleState>,
+    /// irqbalance is running.
+    pub has_irqbalance: bool,
 }
 
 impl HostPorts {
@@ -174,7 +212,7 @@ mod tests {
             port("x", &[], "0000:03:00.1"),
             port("y", &[], "usb-0000:00:14.0-1.2"),
         ];
-        let host = HostPorts { ports, idle: None };
+        let host = HostPorts { ports, ..HostPorts::default() };
         assert_eq!(
             host.nics_of("v").iter().map(|nic| nic.card()).collect::<Vec<_>>(),
             [Some("0000:03:00"), None]

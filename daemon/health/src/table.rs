@@ -232,6 +232,10 @@ crate::kind::fault_table! {
         "the ring's port answers on no link between": "{path}",
         "That holds for all their links, so the next failover may wait for the ring.",
         "open the ring's UDP port on all nodes, and check that `cipher` is the same on all";
+    PortManaged = "port_managed", Warning, Host, "links";
+        "link {link}: {detail} manages {subject}, and can remove its address",
+        "NetworkManager or systemd-networkd also configures a [port of the daemon](../reference/nics.md#network-managers).",
+        "run `ringbeatd --reserve-ports` on that node; each of its ports may go down for a few seconds, in turn";
     LinkUnbound = "link_unbound" as "daemon_warning", Warning, Host, "links", after 1;
         "link {link}: {detail}",
         "A link's interface or address is missing, or a node's host name does not resolve.",

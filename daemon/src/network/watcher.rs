@@ -13,7 +13,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use super::datapath::{KernelPrograms, LinkDatapath, LinkSite};
 use super::interfaces::{InterfaceTable, Interfaces};
 use super::link::LinkSetup;
-use super::nic::{CopperPorts, IdleLimit, NicTuner, PortAddresses, TunedNic};
+use super::nic::{CopperPorts, IdleLimit, NicTuner, PortAddresses, TunedNic, managed_ports};
 use super::resolver::HostResolver;
 use super::routers::default_gateways;
 use super::sharing::{has_default_route, other_use};
@@ -230,6 +230,7 @@ impl NetworkWatcher {
             let link = &mut self.links[index];
             let (mut binding, error) = link.setup.update(&interfaces, &answers, &taken);
             lasting = lasting.or(error);
+            binding.managed_ports = managed_ports(&self.config, link.shared.id, &interfaces);
             binding.datapath = DatapathState::socket(self.socket_reason.clone());
             let ports: Vec<_> =
                 link.setup.ifindexes().iter().filter_map(|ifindex| interfaces.by_index(*ifindex)).collect();
@@ -347,6 +348,7 @@ impl WatchedLink {
         let is_same = (&old.interface, &old.path, &old.datapath, &old.fault, &old.unresolved)
             == (&new.interface, &new.path, &new.datapath, &new.fault, &new.unresolved)
             && old.mesh_ports == new.mesh_ports
+            && old.managed_ports == new.managed_ports
             && old.sockets.as_ref().map(Arc::as_ptr) == new.sockets.as_ref().map(Arc::as_ptr);
         if !is_same {
             // What was seen meanwhile is about the datapath before.

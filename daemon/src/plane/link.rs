@@ -87,6 +87,8 @@ pub struct LinkBinding {
     pub fault: Option<String>,
     /// Host names of peers that have no usable address yet, with the reasons.
     pub unresolved: Vec<String>,
+    /// Its `ports` that the host's network service configures too.
+    pub managed_ports: Vec<ringbeat_admin::ports::ManagedPort>,
 }
 
 /// A link, as all threads see it.

@@ -17,7 +17,7 @@ use crate::control::state;
 use crate::discovery::{self, Ending};
 use crate::disk::persist;
 use crate::freezer::{self, process::FreezerArguments};
-use crate::network::nic::{ProbeRequest, list_ports, probe_ports};
+use crate::network::nic::{ProbeRequest, list_ports, probe_ports, reserve_ports};
 use crate::plane::features;
 use crate::process::exit::{Exit, Refusal};
 use crate::process::logging;
@@ -72,6 +72,12 @@ struct Arguments {
     /// A routing daemon announces the routes of that table. ringbeat-routes.service runs this.
     #[arg(long, value_name = "TABLE", value_parser = route_export::parse_table, conflicts_with_all = ["clear_pins", "probe", "check", "witness"])]
     export_routes: Option<u32>,
+    /// Tell NetworkManager and systemd-networkd to leave this node's `ports` alone, and exit.
+    #[arg(long, conflicts_with_all = ["clear_pins", "probe", "check", "witness", "export_routes", "corosync_conf"])]
+    reserve_ports: bool,
+    /// Undo --reserve-ports, and exit.
+    #[arg(long, exclusive = true)]
+    release_ports: bool,
     /// Print this node's Ethernet ports as JSON, for `ringbeat cluster setup`, `add-link` and `qualify`.
     #[arg(long, hide = true, exclusive = true)]
     list_ports: bool,
@@ -106,6 +112,12 @@ pub fn run() -> ExitCode {
     }
     if let Some(request) = arguments.probe_ports {
         return print_json(probe_ports(request, &arguments.port));
+    }
+    if arguments.reserve_ports {
+        return report(source::load(&arguments.config).and_then(|(config, ..)| reserve(config.own().ports())));
+    }
+    if arguments.release_ports {
+        return report(reserve(&[]));
     }
     abort_on_panic();
     if let Some(arguments) = &arguments.freeze_services {
@@ -180,6 +192,11 @@ fn report(result: Result<(), Refusal>) -> ExitCode {
     let Err(refusal) = result else { return ExitCode::SUCCESS };
     let _ = writeln!(std::io::stderr(), "ringbeatd: {}", refusal.message);
     ExitCode::from(refusal.exit as u8)
+}
+
+fn reserve(ports: &[ringbeat_config::Port]) -> Result<(), Refusal> {
+    let names: Vec<&str> = ports.iter().map(|port| port.interface.as_str()).collect();
+    reserve_ports(&names).map_err(|error| Refusal::because(Exit::Failed, error.to_string()))
 }
 
 fn print_json(result: Result<impl serde::Serialize, String>) -> ExitCode {

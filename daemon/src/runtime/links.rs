@@ -410,6 +410,9 @@ impl Links {
             let is_fallback = kernel.plane.is_kernel() && binding.datapath.mode == Mode::Socket;
             let fallback = binding.datapath.fallback.iter().filter(|_| is_fallback);
             faults.extend(fallback.map(|why| fault(FaultKind::LinkOnSocket).with(why)));
+            for port in &binding.managed_ports {
+                faults.push(fault(FaultKind::PortManaged).about(&port.interface).with(port.manager.name()));
+            }
             if binding.datapath.drops_jumbo_frames {
                 faults.push(fault(FaultKind::JumboFramesDropped));
             }

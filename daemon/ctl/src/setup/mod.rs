@@ -22,6 +22,7 @@ mod options;
 mod plan;
 mod port_links;
 pub(crate) mod qualify;
+mod reservation;
 mod shell;
 pub(crate) mod stalls;
 mod survey;
@@ -241,6 +242,8 @@ fn apply(
 ) -> Result<(), Failure> {
     let key =
         existing::key_source(nodes).and_then(|node| node.key.clone()).map_or_else(install::new_key, Ok)?;
+    let config: Config =
+        Config::parse(&plan.config, "generated ringbeat.toml", nodes.first().map(|node| node.name.as_str()))?;
     output.narrate(|_| "Writing files\n".to_owned());
     on_all(shells, |index, shell| {
         install::write_files(
@@ -249,7 +252,8 @@ fn apply(
             &plan.nodes[index].actions,
             &plan.config,
             (crate::arguments::KEY_PATH, &key),
-        )
+        )?;
+        if nodes[index].is_running { Ok(()) } else { reservation::reserve(shell, &config, &nodes[index].name) }
     })?;
     output.narrate(|_| "Starting ringbeatd\n".to_owned());
     on_all(shells, |index, shell| install::start(shell, &plan.nodes[index].actions))?;

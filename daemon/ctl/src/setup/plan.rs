@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::files::{self, DEFAULTS_PATH};
 use super::links::PlannedLink;
 use super::options::SetupOptions;
+use super::reservation::RESERVATION;
 use super::survey::{ExistingConfig, NodeFacts};
 use crate::arguments::KEY_PATH;
 use crate::table::{Cell, Column, Screen, Table, one_line};
@@ -213,6 +214,9 @@ impl SetupPlan {
             text.push_str("Nothing to change.\n");
         }
         text.extend(changes.iter().map(|change| format!("will {}\n", one_line(change))));
+        if self.has_new_ports() && self.changes_nodes() {
+            text.push_str(&format!("will {RESERVATION}\n"));
+        }
         text.extend(self.notes.iter().map(|note| format!("note: {}\n", one_line(note))));
         text + "\n"
     }

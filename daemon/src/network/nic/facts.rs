@@ -53,7 +53,7 @@ pub(crate) fn list_ports() -> Result<HostPorts, NetlinkError> {
         ports.push(port);
     }
     exclude_senders(&mut ports);
-    Ok(HostPorts { ports, idle: super::idle::deepest_state() })
+    Ok(HostPorts { ports, idle: super::idle::deepest_state(), has_irqbalance: super::managers::is_running("irqbalance") })
 }
 
 /// A veth counts as a port, because containers and test beds get their NICs that way.

@@ -11,6 +11,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::setup::error::{ErrorKind, SetupError};
 use crate::setup::files::{STATE_PATH, shell_path};
+use crate::setup::reservation;
 
 /// Unlike other questions, this one stops a script.
 pub(super) fn confirm(output: Output, nodes: &SelectedNodes, is_all: bool, yes: bool) -> Result<(), Failure> {
@@ -71,6 +72,7 @@ rm -f {key} {key}.next {key}.former {key}.removed {config}.removed {config}"
     // After a failure this node must still know the others.
     nodes.shells.sort_by_key(|shell| shell.is_local);
     for shell in &mut nodes.shells {
+        reservation::release(shell)?;
         shell.check("delete the cluster's files", &script)?;
     }
     // Another path may be shared with other software.

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::super::error::{ErrorKind, SetupError};
 use super::super::links::{self, PlannedLink};
 use super::super::options::LinkSelector;
+use super::super::reservation::RESERVATION;
 use super::super::shell::{NodeShell, on_all};
 use super::super::survey::{self, NodeFacts};
 use super::super::verify::ask;
@@ -87,7 +88,9 @@ pub(crate) fn run(output: Output, options: &AddLinkOptions) -> Result<Exit, Fail
         let table: String =
             setup_plan::link_table(&names, new.iter().map(|link| (link.id, &link.planned)), screen);
         let notes: String = report.notes.iter().map(|note| format!("note: {}\n", one_line(note))).collect();
-        format!("\n{table}\nwill write ringbeat.toml and reload ringbeatd on {}\n{notes}\n", names.join(", "))
+        let has_ports: bool = new.iter().any(|link| link.planned.has_ports());
+        let reserves: String = if has_ports { format!("will {RESERVATION}\n") } else { String::new() };
+        format!("\n{table}\nwill write ringbeat.toml and reload ringbeatd on {}\n{reserves}{notes}\n", names.join(", "))
     });
     if !options.common.check {
         if !options.common.yes {

@@ -4,6 +4,7 @@
 use ringbeat_config::{CONFIG_PATH, Config};
 
 use super::super::error::{ErrorKind, SetupError};
+use super::super::reservation;
 use super::super::shell::NodeShell;
 use super::member::Member;
 use super::options::CommonOptions;
@@ -82,7 +83,13 @@ pub(super) fn apply(
         }
         return Err(error);
     }
-    for member in members {
+    for (member, (_, config)) in members.iter_mut().zip(edits) {
+        let has_ports_changed: bool = member.runs_with_other_ports()?;
+        if has_ports_changed && !config.own().ports().is_empty() {
+            reservation::reserve(&mut member.shell, config, &member.name)?;
+        } else if has_ports_changed {
+            reservation::release(&mut member.shell)?;
+        }
         output.narrate(|_| format!("Reloading {}\n", member.name));
         member.reload(false)?;
     }

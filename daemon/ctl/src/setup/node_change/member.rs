@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::super::error::{ErrorKind, SetupError};
 use super::super::files::{self, WriteMode};
 use super::super::install::{STOP_TIMEOUT, with_journal};
+use super::super::reservation;
 use super::super::shell::NodeShell;
 use super::super::verify::{ask, failure, query};
 use crate::poll;
@@ -119,6 +120,12 @@ impl Member {
         answer.map(drop).map_err(|output| failure(&self.shell, verb, &output))
     }
 
+    /// Whether a reload would change its `ports`. The daemon is asked, because an interrupted run may have written the file.
+    pub(super) fn runs_with_other_ports(&mut self) -> Result<bool, SetupError> {
+        let pending: ReloadReport = ask(&mut self.shell, "reload --check")?;
+        Ok(pending.applied.iter().any(|change| change.key == format!("node.{}.ports", self.name)))
+    }
+
     /// The state of the configuration store, unless it accepts changes.
     pub(super) fn unsettled_store(&mut self) -> Result<Option<String>, SetupError> {
         let store: StoreAnswer = ask(&mut self.shell, "config show")?;
@@ -183,7 +190,8 @@ pub(super) fn stop(shell: &mut NodeShell) -> Result<(), SetupError> {
 pub(super) fn retire(shell: &mut NodeShell) -> Result<(), SetupError> {
     let file = files::shell_path(CONFIG_PATH);
     let script = format!("if [ -e {file} ]; then ringbeatd --clear-pins; mv -f {file} {file}.removed; fi");
-    shell.check("retire the node", &script).map(drop)
+    shell.check("retire the node", &script)?;
+    reservation::release(shell)
 }
 
 /// A removed node returns as a new one, because its id and the voters may have changed.

@@ -35,7 +35,7 @@ use super::shell::NodeShell;
 use super::survey::{self, ExistingConfig, NodeFacts};
 use super::verify::{ask, check_store};
 use super::wiring::Consent;
-use super::{confirm, existing, install};
+use super::{confirm, existing, install, reservation};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -346,14 +346,15 @@ impl NodeChange {
                 member::set_state_aside(shell)
             }
             HostAction::Install => {
-                let Newcomer { shell, facts, text, .. } = &mut self.newcomers[at];
+                let Newcomer { shell, facts, text, name, .. } = &mut self.newcomers[at];
                 install::write_files(
                     shell,
                     facts,
                     &NodeAction::needed(facts),
                     text,
                     (&self.next.cluster().authkey().to_string_lossy(), &self.key),
-                )
+                )?;
+                reservation::reserve(shell, &self.next, name)
             }
             HostAction::StartDaemon => {
                 let Newcomer { shell, facts, name, .. } = &mut self.newcomers[at];

@@ -47,6 +47,7 @@ pub(super) fn all(config: &Config, nodes: &[NodeSurvey]) -> Vec<Finding> {
                 }
             }
         }
+        findings.extend(irqbalance(node));
         findings.extend(idle_states(node));
     }
     findings
@@ -355,6 +356,19 @@ fn latency_settings(node: &NodeSurvey, nic: &PortFacts) -> Vec<Finding> {
     findings
 }
 
+/// No warning, because the interrupts may be banned from it already.
+fn irqbalance(node: &NodeSurvey) -> Option<Finding> {
+    let dedicated = node.links.iter().filter(|link| !link.datapath.is_shared);
+    let nics = dedicated.flat_map(interfaces).flat_map(|name| node.host.nics_of(name));
+    let names: Vec<&str> = nics.filter(|nic| nic.interrupt.is_some()).map(|nic| nic.name.as_str()).collect();
+    (node.host.has_irqbalance && !names.is_empty()).then(|| {
+        let names: String = names.join(", ");
+        let found: String =
+            format!("irqbalance runs on {}, and moves the interrupts of {names} unless they are banned there", node.name);
+        Finding::good("interrupt", found)
+    })
+}
+
 fn idle_states(node: &NodeSurvey) -> Option<Finding> {
     let state = node.host.idle.as_ref().filter(|state| state.exit_us >= IDLE_EXIT_NOTABLE_US)?;
     let found: String = format!(
@@ -447,6 +461,7 @@ mod tests {
         nodes[1].host = HostPorts {
             ports: vec![slow, shared],
             idle: Some(IdleState { name: "C6".to_owned(), exit_us: 133 }),
+has_irqbalance: true,
         };
         nodes[1].links[1].datapath.is_shared = true;
         let wanted = [
@@ -454,6 +469,7 @@ mod tests {
             "`ethtool -C a adaptive-rx off && ethtool -C a rx-usecs 0` on n2",
             "`ethtool --set-eee a eee off`",
             "`echo 2 >/proc/irq/31/smp_affinity_list`",
+"irqbalance runs on n2",
             "`cpupower idle-set -D 11`",
         ];
         let found = lines(&nodes);
