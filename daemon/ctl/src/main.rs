@@ -64,6 +64,7 @@ mod stale;
 mod stonith;
 mod table;
 mod terminal;
+mod timeout_advice;
 mod top;
 mod trace;
 mod trial;

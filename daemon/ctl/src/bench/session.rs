@@ -54,6 +54,7 @@ impl Skipped {
 pub(super) struct TestPlan {
     pub(super) cluster: String,
     pub(super) node: String,
+    node_id: u8,
     pub(super) links: Vec<LinkReport>,
     /// Each peer with those of its links that are up.
     pub(super) peers: Vec<(String, Vec<u8>)>,
@@ -98,7 +99,15 @@ impl TestPlan {
                 peers.push((peer, up.iter().map(|link| link.id).collect()));
             }
         }
-        Ok(Self { cluster: status.cluster, node: status.node_name, links, peers, skipped })
+        Ok(Self { cluster: status.cluster, node: status.node_name, node_id: status.node_id, links, peers, skipped })
+    }
+
+    /// Puts the peers with higher ids first. If all nodes test at once, they then do not all probe the same peer.
+    pub(super) fn begin_after_own_id(&mut self) {
+        let edges = || self.links.iter().flat_map(|link| &link.peers);
+        let is_lower = |name: &String| edges().any(|edge| edge.name == *name && edge.id < self.node_id);
+        let lower: usize = self.peers.iter().filter(|(name, _)| is_lower(name)).count();
+        self.peers.rotate_left(lower);
     }
 
     /// The sessions that test each peer with each of `profiles`, on the links that `is_wanted` accepts for it. None stands for the

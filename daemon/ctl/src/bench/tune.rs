@@ -11,16 +11,15 @@ use ringbeat_control::{TestTarget, TestTargetReport};
 use serde::Serialize;
 
 use super::session::{self, Selection, Skipped, TestPlan};
-use super::{LiveFigures, refusal, to_ms};
+use super::{LiveFigures, to_ms};
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::operation::catch_interrupts;
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, Tone, one_line};
+use crate::timeout_advice::{self, TimeoutAdvice};
 
-/// The part of its timeout that the longest silence of a recommended profile may use.
-pub(crate) const SILENCE_SHARE_MAX: f64 = 0.75;
 /// The part of its probes that must have been sent on time; with fewer, false alarms go unseen.
 const SENT_SHARE_MIN: f64 = 0.9;
 /// The least time for each peer: two probes of the slowest timing.
@@ -33,7 +32,7 @@ pub(crate) const STOPPED_EARLY: &str = "stopped early";
 /// The arguments of `ringbeat tune`.
 #[derive(Debug, Args)]
 pub(crate) struct TuneOptions {
-    /// How long to watch, as in 30s, 10m or 12h
+    /// How long to watch, as in 30s, 10m or 12h; longer if a peer would get less than a second
     #[arg(long, value_name = "TIME", default_value = "60s")]
     duration: Span,
     /// Also test 1 ms and 5 ms on a slower link (5,400 probes/s per peer and link)
@@ -55,6 +54,9 @@ struct TuneReport {
     recommended: Option<Profile>,
     /// The same among all timeouts.
     recommended_timeout_ms: Option<f64>,
+    /// The timeout to set, which is longer in a virtual machine.
+    advised_timeout: Option<TimeoutAdvice>,
+    has_guests: bool,
     /// All links together, the fastest profile first.
     profiles: Vec<ProfileResult>,
     /// The same with the timeouts between the profiles.
@@ -104,6 +106,7 @@ struct ProfileResult {
 
 pub(crate) fn run(cluster: &Cluster<'_>, options: &TuneOptions) -> Result<Exit, Failure> {
     let mut plan = TestPlan::new(cluster, &options.selection)?;
+    plan.begin_after_own_id();
     let is_interrupted = catch_interrupts()?;
     let timings: Vec<Timing> = Timing::steps().collect();
     let mut watched: Vec<Watched> = watch(cluster, options, &mut plan, &timings, &is_interrupted)?;
@@ -128,11 +131,7 @@ fn watch(
     let batches =
         plan.batches(&wanted, |link, timing| options.all_profiles || is_near(link.interval_us, timing));
     let turns = batches.len().max(1) as u32;
-    let each = options.duration.0 / turns;
-    if each < WATCH_MIN {
-        let help = format!("give --duration {}s or more", WATCH_MIN.as_secs() * u64::from(turns));
-        return Err(refusal("the duration is too short to watch each peer for a second", help));
-    }
+    let each = WATCH_MIN.max(options.duration.0 / turns);
     let (live, begin) = (LiveFigures::new(), Instant::now());
     let mut watched: Vec<Watched> = Vec::new();
     for batch in batches {
@@ -144,7 +143,7 @@ fn watch(
         let results = session::run(cluster, &batch, 0, |results| {
             length = since.get_or_insert_with(Instant::now).elapsed().min(each);
             let so_far = watched.iter().map(|(_, result, _)| result).chain(results);
-            live.show(begin.elapsed().as_secs_f64() / options.duration.0.as_secs_f64(), figures(so_far));
+            live.show(begin.elapsed().as_secs_f64() / (each * turns).as_secs_f64(), figures(so_far));
             length >= each || is_interrupted.load(Ordering::Relaxed) && length >= WATCH_MIN
         })?;
         for (target, result) in batch.into_iter().zip(results) {
@@ -188,7 +187,7 @@ impl TuneReport {
             timings.iter().map(|timing| ProfileResult::new(*timing, link, watched)).collect()
         };
         let is_watched = |id| watched.iter().any(|(target, ..)| target.links.contains(&id));
-        let links = plan.links.into_iter().filter(|link| is_watched(link.id)).map(|link| {
+        let links = plan.links.iter().filter(|link| is_watched(link.id)).map(|link| {
             let timeouts: Vec<ProfileResult> = results(Some(link.id));
             let profiles: Vec<ProfileResult> = only_profiles(&timeouts);
             LinkAdvice {
@@ -209,7 +208,10 @@ impl TuneReport {
             all.objection = all.objection.or(is_partial.then_some(NOT_TESTED));
         }
         let profiles: Vec<ProfileResult> = only_profiles(&timeouts);
+        let has_guests: bool = timeout_advice::has_guests(&plan.links);
         Self {
+            advised_timeout: recommend(&timeouts).map(|it| TimeoutAdvice::new(it, has_guests, &plan.links)),
+            has_guests,
             node: plan.node,
             seconds_per_peer: watched
                 .iter()
@@ -281,7 +283,7 @@ impl ProfileResult {
         } else if (self.probes_sent as f64) < self.probes_due as f64 * SENT_SHARE_MIN {
             Some("CPU too busy")
         } else {
-            (self.silence_max_ms > self.timeout_ms * SILENCE_SHARE_MAX).then_some("no margin")
+            (!timeout_advice::leaves_margin(self.silence_max_ms, self.timeout_ms)).then_some("no margin")
         }
     }
 }
@@ -326,16 +328,8 @@ fn text(report: &TuneReport, screen: Screen) -> String {
     if report.interrupted {
         text.push_str("Interrupted: these are the results so far.\n");
     }
-    let is_guest: bool = report.links.iter().any(|link| link.configured == Profile::Guest.name());
-    text + &match recommend(&report.timeouts) {
-        // A fixed timeout that is no shorter would lose the wait.
-        Some(timing) if is_guest && timing.timeout() >= Timing::from(Profile::Guest).timeout() => {
-            "Recommended: keep the profile guest. It waits longer only for a node that pauses.\n".to_owned()
-        }
-        Some(timing) => format!(
-            "Recommended: {}\nFirst run this on every node under peak load, and take the longest timeout.\n",
-            timing.command()
-        ),
+    text + &match report.advised_timeout {
+        Some(advice) => advice.text() + "First run this on every node under peak load, and take the longest timeout.\n",
         None => "No timeout fits. Check the links for loss with `ringbeat link`.\n".to_owned(),
     }
 }

@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::history;
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, Tone, one_line};
+use crate::timeout_advice::{TimeoutAdvice, has_guests};
 
 /// The result, as `-o json` prints it.
 #[derive(Debug, Serialize)]
@@ -34,6 +35,8 @@ pub(super) struct TrialReport {
     stall_max_ms: f64,
     timeout_ms: u64,
     recommended_timeout_ms: Option<u64>,
+    /// The timeout to set, which is longer in a virtual machine.
+    advised_timeout: Option<TimeoutAdvice>,
 }
 
 #[derive(Debug, Serialize)]
@@ -86,6 +89,7 @@ impl TrialReport {
                 && is_current(it)
         });
         let (peers, stall_max_ms) = (silences::of_peers(&snapshot), silences::stall_ms(&snapshot));
+        let timing: Option<Timing> = silences::timing(&peers, stall_max_ms);
         Ok(Self {
             node: cluster.own()?,
             resources: resources.collect(),
@@ -94,7 +98,8 @@ impl TrialReport {
             events,
             watched_s: snapshot.status.uptime_ms / 1000,
             timeout_ms: snapshot.links.iter().map(|it| it.deadline_us / 1000).max().unwrap_or(0),
-            recommended_timeout_ms: silences::timeout_ms(&peers, stall_max_ms),
+            recommended_timeout_ms: timing.map(|it| it.timeout().as_millis() as u64),
+advised_timeout: timing.map(|it| TimeoutAdvice::new(it, has_guests(&snapshot.links), &snapshot.links)),
             peers,
             stall_max_ms,
         })
@@ -157,23 +162,21 @@ impl TrialReport {
             ]);
         }
         let (hours, minutes) = (self.watched_s / 3600, self.watched_s / 60 % 60);
-        let advice = self.recommended_timeout_ms.map(|ms| {
-            let resolution_ms: f64 = self.peers.iter().map(|peer| peer.resolution_ms).fold(0.0, f64::max);
-            let next: String = match Timing::of_timeout(std::time::Duration::from_millis(ms)) {
-                Some(timing) => format!("{} sets it", timing.command()),
-                None => "that is longer than the longest lease of 2 s".to_owned(),
-            };
-            format!(
-                "A timeout of {ms} ms would have been enough; {next}.\n\
-                 Outages shorter than the interval of {resolution_ms} ms can pass unseen; `ringbeat tune` tests shorter timeouts.\n"
-            )
-        });
+        let resolution_ms: f64 = self.peers.iter().map(|peer| peer.resolution_ms).fold(0.0, f64::max);
+        let advice: String = match self.advised_timeout {
+            Some(advice) => format!(
+                "{}Outages shorter than the interval of {resolution_ms} ms can pass unseen; `ringbeat tune` tests shorter timeouts.\n",
+                advice.text()
+            ),
+            None if self.peers.iter().any(|peer| peer.heartbeats > 0) => "No timeout up to 2 s covers that.\n".to_owned(),
+            None => String::new(),
+        };
         format!(
             "\nHeartbeats of {hours} h {minutes} min:\n{}The longest stall was {:.1} ms. The timeout is {} ms.\n{}{}",
             table.render(screen),
             self.stall_max_ms,
             self.timeout_ms,
-            advice.unwrap_or_default(),
+            advice,
             if hours < 24 { "Wait for a whole day, with its backups and peaks.\n" } else { "" }
         )
     }

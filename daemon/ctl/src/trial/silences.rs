@@ -1,14 +1,14 @@
 //! The gaps in each peer's heartbeats since this daemon's start, and a timeout that they allow.
 
+use ringbeat_config::{Profile, Timing};
 use ringbeat_control::ClusterSnapshot;
 use serde::Serialize;
 
 use crate::bench::to_ms;
+use crate::timeout_advice::shortest_covering;
 
 /// A longer silence is taken for a real outage, such as a reboot.
 const OUTAGE_MS: f64 = 10_000.0;
-/// That of the profile `lan`. A shorter one needs `ringbeat tune`.
-const TIMEOUT_MIN_MS: u64 = 20;
 
 /// One peer on one link.
 #[derive(Debug, Serialize)]
@@ -51,8 +51,8 @@ pub(super) fn stall_ms(snapshot: &ClusterSnapshot) -> f64 {
         / 1000.0
 }
 
-/// Twice the longest delay or the resolution, rounded up. A peer is lost only on all links at once, so its best link counts.
-pub(super) fn timeout_ms(peers: &[PeerSilences], stall_ms: f64) -> Option<u64> {
+/// The timing that covers the longest delay and the resolution. A peer is lost only on all links at once, so its best link counts.
+pub(super) fn timing(peers: &[PeerSilences], stall_ms: f64) -> Option<Timing> {
     let heard = || peers.iter().filter(|it| it.heartbeats > 0);
     let best_ms = |peer: &String| {
         heard()
@@ -61,8 +61,9 @@ pub(super) fn timeout_ms(peers: &[PeerSilences], stall_ms: f64) -> Option<u64> {
             .reduce(f64::min)
     };
     let worst_ms = heard().filter_map(|it| best_ms(&it.peer)).reduce(f64::max)?.max(stall_ms.min(OUTAGE_MS));
-    let least_ms = TIMEOUT_MIN_MS.max((2.0 * worst_ms).ceil() as u64);
-    Some(least_ms.next_multiple_of(10u64.pow(least_ms.ilog10())))
+    // Anything faster than `lan` needs `ringbeat tune`.
+    let (timing, lan): (Timing, Timing) = (shortest_covering(worst_ms)?, Profile::Lan.into());
+    Some(if timing.timeout() < lan.timeout() { lan } else { timing })
 }
 
 #[cfg(test)]
@@ -81,13 +82,14 @@ mod tests {
             round_trip_max_ms: 0.3,
             resolution_ms: 5.0,
         };
+        let timeout_ms = |peers: &[PeerSilences], stall_ms| timing(peers, stall_ms).map(|it| it.timeout().as_millis());
         let peers = [("n2", 0.0), ("n3", 900.0), ("n3", 210.0)].map(peer);
         assert_eq!(
             [timeout_ms(&peers, 1.0), timeout_ms(&peers[..1], 1.0), timeout_ms(&peers[..1], 31.0)],
-            [500, 20, 70].map(Some)
+            [500, 20, 100].map(Some)
         );
         assert_eq!(timeout_ms(&[], 1.0), None);
         let coarse = PeerSilences { resolution_ms: 200.0, ..peer(("n2", 0.0)) };
-        assert_eq!(timeout_ms(&[coarse], 1.0), Some(400), "a shorter outage can have passed unseen");
+        assert_eq!(timeout_ms(&[coarse], 1.0), Some(500), "a shorter outage can have passed unseen");
     }
 }

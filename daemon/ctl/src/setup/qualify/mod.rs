@@ -27,7 +27,7 @@ use crate::output::Output;
 
 #[derive(Debug, Args)]
 pub(crate) struct QualifyOptions {
-    /// How long to measure, as in 30s or 10m. Twice that if faster profiles are worth a test.
+    /// How long to measure, as in 30s or 10m. Twice that if faster profiles are worth a test; each peer gets at least a second.
     #[arg(long, value_name = "TIME", default_value = "10s")]
     duration: Span,
     /// Log in as this user, who needs passwordless sudo [default: as ssh does].

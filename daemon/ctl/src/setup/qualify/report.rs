@@ -13,6 +13,7 @@ use super::timing::{shortest_timeout, timeout_of};
 use super::{NodeSurvey, findings, interfaces};
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, one_line};
+use crate::timeout_advice::TimeoutAdvice;
 
 #[derive(Debug, Serialize)]
 pub(super) struct QualifyReport {
@@ -26,6 +27,8 @@ pub(super) struct QualifyReport {
     supported_timeout_ms: Option<f64>,
     /// The profile with that timeout.
     supported_profile: Option<Profile>,
+    /// The timeout to set, which is longer in virtual machines.
+    advised_timeout: Option<TimeoutAdvice>,
     links: Vec<LinkEnd>,
     /// By node; null without an idle driver.
     idle_states: BTreeMap<String, Option<IdleState>>,
@@ -89,7 +92,13 @@ impl QualifyReport {
                 advice,
             ));
         }
+        // A witness holds nothing, so its machine is no reason for a longer timeout.
+        let is_witness = |node: &NodeSurvey| config.nodes().iter().any(|it| it.name() == node.name && it.witness());
+        let has_guests: bool =
+            nodes.iter().any(|node| !is_witness(node) && node.measured.as_ref().is_some_and(|it| it.has_guests));
+        let advise = |timing: Timing| TimeoutAdvice::new(timing, has_guests, nodes.iter().flat_map(|node| &node.links));
         Self {
+            advised_timeout: supported.and_then(Timing::step_above).map(advise),
             cluster: config.cluster().name().to_owned(),
             is_qualified: findings.iter().all(|finding| finding.health != Health::Bad),
             seconds: duration.as_secs_f64(),
@@ -170,30 +179,20 @@ impl QualifyReport {
             (true, 1) => "The links are qualified, with 1 warning.".to_owned(),
             (true, _) => format!("The links are qualified, with {warnings} warnings."),
         };
-        let timeout: String = match self.supported_timeout_ms {
-            Some(timeout_ms) => {
-                let (seconds, configured_ms) = (self.seconds, self.configured_timeout_ms);
-                let change: Option<Timing> =
-                    Timing::step_above(timeout_ms).filter(|_| timeout_ms != configured_ms);
-                let advice: String = change
-                    .map(|timing| {
-                        if timeout_ms > configured_ms {
-                            return format!("\nTo use it, run {}.", timing.command());
-                        }
-                        format!(
-                            "\nSo short a run misses rare stalls, above all in virtual machines. Before you run {},\n\
-                             measure under peak load with `ringbeat tune --duration 10m`.",
-                            timing.command()
-                        )
-                    })
-                    .unwrap_or_default();
-                format!(
-                    "Shortest supported timeout: {timeout_ms} ms, by {seconds} s of measurement; configured: {configured_ms} ms.{advice}"
-                )
-            }
-            None => "Shortest supported timeout: not known.".to_owned(),
+        let Some((timeout_ms, advice)) = self.supported_timeout_ms.zip(self.advised_timeout) else {
+            return format!("{verdict}\nShortest supported timeout: not known.\n");
         };
-        format!("{verdict}\n{timeout}\n")
+        let (seconds, configured_ms) = (self.seconds, self.configured_timeout_ms);
+        let caution: &str = if advice.is_shorter_than(configured_ms) {
+            "So short a run misses rare stalls. First repeat it under peak load, with `--duration 10m`.\n"
+        } else {
+            ""
+        };
+        format!(
+            "{verdict}\nShortest supported timeout: {timeout_ms} ms, by {seconds} s of measurement; configured: {configured_ms} ms.\n\
+             {}{caution}",
+            advice.text()
+        )
     }
 }
 

@@ -10,16 +10,21 @@ use super::super::error::SetupError;
 use super::super::shell::{NodeShell, STEP_TIMEOUT, on_all};
 use super::super::verify::failure;
 use super::NodeSurvey;
-use crate::bench::tune::{NO_ANSWER, SILENCE_SHARE_MAX, STOPPED_EARLY};
+use crate::bench::tune::{NO_ANSWER, STOPPED_EARLY};
 use crate::output::Output;
+use crate::timeout_advice;
 
 /// The answers that may be on their way when a session ends, for each profile.
 const IN_FLIGHT_MAX: u64 = 8;
+/// `tune` lengthens itself by up to this much for each peer on each link.
+const TIME_PER_EDGE: Duration = Duration::from_secs(2);
 
 /// The needed fields of `ringbeat -o json tune`.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Measurement {
     pub(super) stall_max_ms: f64,
+    #[serde(default)]
+    pub(super) has_guests: bool,
     pub(super) links: Vec<LinkMeasurement>,
 }
 
@@ -102,7 +107,7 @@ impl Measurement {
         let outage_ms: Option<f64> =
             failed.or(fit).map(|profile| profile.silence_max_ms.max(self.stall_max_ms));
         !has_failed
-            && outage_ms.is_some_and(|outage_ms| outage_ms + interval_ms <= timeout_ms * SILENCE_SHARE_MAX)
+            && outage_ms.is_some_and(|outage_ms| timeout_advice::covers(outage_ms, interval_ms, timeout_ms))
     }
 
     pub(super) fn fits_configured(&self, link: &LinkReport) -> bool {
@@ -111,10 +116,7 @@ impl Measurement {
 
     /// The shortest timeout that fits a link of this node, in ms.
     pub(super) fn timeout_ms(&self, link: u8) -> Option<f64> {
-        let fits = |timing: &Timing| {
-            let interval_us: u32 = Timing::dividing(timing.timeout()).interval_us;
-            self.fits(link, timing.timeout_ms(), f64::from(interval_us) / 1000.0)
-        };
+        let fits = |timing: &Timing| self.fits(link, timing.timeout_ms(), f64::from(timing.interval_us) / 1000.0);
         Timing::steps().find(fits).map(Timing::timeout_ms)
     }
 }
@@ -153,19 +155,23 @@ pub(super) fn measure(
             }
             let script: String =
                 format!("ringbeat -o json tune --duration {}ms{options}", duration.as_millis());
-            let result = shell.run("run `ringbeat tune`", &script, STEP_TIMEOUT.saturating_add(duration))?;
+            let edges: usize = nodes[position].links.iter().map(|link| link.peers.len()).sum();
+            let longest: Duration = duration.max(TIME_PER_EDGE * edges as u32);
+            let result = shell.run("run `ringbeat tune`", &script, STEP_TIMEOUT.saturating_add(longest))?;
             serde_json::from_str(&result.stdout)
                 .map(Some)
                 .map_err(|_| failure(shell, "tune", &(result.stdout + &result.stderr)))
         })
     };
-    output.narrate(|_| format!("Measuring for {} s\n", duration.as_secs()));
+    let is_short: bool = duration.as_secs() < nodes.len() as u64 - 1;
+    let length: String = format!("{} s{}", duration.as_secs(), if is_short { " or more" } else { "" });
+    output.narrate(|_| format!("Measuring for {length}\n"));
     let first: Vec<Option<Measurement>> = run("")?;
     let is_promising: bool = first.iter().all(|node| node.as_ref().is_some_and(Measurement::may_be_faster));
     if !is_promising || !first.iter().flatten().any(Measurement::has_untested) {
         return Ok(first);
     }
-    output.narrate(|_| format!("Measuring the faster profiles for {} s\n", duration.as_secs()));
+    output.narrate(|_| format!("Measuring the faster profiles for {length}\n"));
     run(" --all-profiles")
 }
 
@@ -179,12 +185,13 @@ mod tests {
             timeout_ms,
             silence_max_ms: silence_ms.unwrap_or(0.0),
             probes_answered: silence_ms.map_or(0, |_| 9),
-            objection: silence_ms.is_none_or(|ms| ms > timeout_ms * SILENCE_SHARE_MAX).then(String::new),
+            objection: silence_ms.is_none_or(|ms| !timeout_advice::leaves_margin(ms, timeout_ms)).then(String::new),
             ..ProfileMeasurement::default()
         };
         let profiles = [(1.0, None), (5.0, None), (20.0, lan_ms), (500.0, Some(wan_ms))].map(profile).into();
         Measurement {
             stall_max_ms: 0.0,
+has_guests: false,
             links: vec![LinkMeasurement { link: 0, profiles, timeouts: Vec::new() }],
         }
     }
