@@ -198,15 +198,24 @@ async fn start(
     cgroup: Option<&Cgroup>,
     patience: Duration,
 ) -> io::Result<(Process, Stream, Stream)> {
-    // A file and not a pipe: it takes all at once, whoever reads it or not.
-    let mut input = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
-    input.write_all(command.input.as_bytes())?;
-    io::Seek::rewind(&mut input)?;
+    let input: File = input_file(&command.input)?;
     let (output, output_end) = pipe_with(PipeFlags::CLOEXEC)?;
     let (errors, errors_end) = pipe_with(PipeFlags::CLOEXEC)?;
     let program = command.program([input.into(), output_end, errors_end], cgroup)?;
     let (output, errors) = (Stream::new(output, None)?, Stream::new(errors, command.log.clone())?);
     Ok((Process::start(program, cgroup, patience).await?, output, errors))
+}
+
+/// A file and not a pipe, because it takes all at once, whether the program reads it or not.
+fn input_file(text: &str) -> io::Result<File> {
+    // SELinux logs a denial for each confined program that inherits a memory file.
+    if text.is_empty() {
+        return File::open("/dev/null");
+    }
+    let mut input = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
+    input.write_all(text.as_bytes())?;
+    io::Seek::rewind(&mut input)?;
+    Ok(input)
 }
 
 async fn start_discarding(pipe: OwnedFd) -> io::Result<Process> {
