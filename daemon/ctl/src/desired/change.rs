@@ -46,8 +46,10 @@ use crate::render;
 use crate::table::Screen;
 use crate::wait::Trigger;
 
-/// So often an edit is made anew because somebody else was faster.
-const TRIES_MAX: usize = 8;
+/// For so long an edit is repeated on top of other changes.
+const CONTENTION_TIMEOUT: Duration = Duration::from_secs(300);
+/// The longest pause between two of those attempts.
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// How long a validation waits for a daemon that has just started.
 const FIRST_VIEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long `--wait` waits for a primary while the cluster is idle.
@@ -181,13 +183,15 @@ impl Change<'_> {
         &self,
         edit: impl Fn(&mut Draft, &Ground) -> Result<(), EditError>,
     ) -> Result<Applied, Failure> {
-        let mut tries = 1;
+        let began: Instant = Instant::now();
         loop {
-            let edited = self.edit_once(&edit, tries == TRIES_MAX).map_err(|failure| self.explained(failure));
-            if let Some(applied) = edited? {
+            let is_last: bool = began.elapsed() >= CONTENTION_TIMEOUT;
+            if let Some(applied) = self.edit_once(&edit, is_last).map_err(|failure| self.explained(failure))? {
                 return Ok(applied);
             }
-            tries += 1;
+            // Commands that began together would meet again. Pausing for up to the time so far doubles the spread in each round.
+            let share: f64 = f64::from(getrandom::u32().unwrap_or(u32::MAX)) / f64::from(u32::MAX);
+            std::thread::sleep(began.elapsed().min(BACKOFF_MAX).mul_f64(share));
         }
     }
 
