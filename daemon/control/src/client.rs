@@ -19,6 +19,10 @@ use crate::{
 
 /// How long a client waits for the daemon to accept, to read, and to answer, each by itself.
 pub const PATIENCE: Duration = Duration::from_secs(5);
+/// How long the daemon waits for a majority to store a change.
+pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
+/// How often it proposes a change anew, each time with that timeout, because the cluster has stored a note meanwhile.
+pub const COMMIT_TRIES_MAX: u32 = 8;
 
 /// A connection to the daemon.
 #[derive(Debug)]
@@ -225,7 +229,13 @@ impl Client {
     ) -> Result<Committed, ClientError> {
         let from = from.map(str::to_owned);
         let (author, reason, value) = (author.to_owned(), reason.to_owned(), value.to_owned());
-        self.ask(Request::Propose { from, author, reason, value, whole })
+        // The daemon says why a change is slow, so the client must not give up first.
+        let usual: Option<Duration> = self.stream.get_ref().read_timeout().map_err(ClientError::of_transfer)?;
+        let longer: Option<Duration> = usual.map(|usual| usual + COMMIT_TIMEOUT * COMMIT_TRIES_MAX);
+        self.stream.get_ref().set_read_timeout(longer).map_err(ClientError::of_transfer)?;
+        let answer = self.ask(Request::Propose { from, author, reason, value, whole });
+        self.stream.get_ref().set_read_timeout(usual).map_err(ClientError::of_transfer)?;
+        answer
     }
 
     /// Whether all nodes could carry out a state; see [`Request::Inspect`].

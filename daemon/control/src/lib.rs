@@ -31,7 +31,7 @@ mod response;
 pub mod text;
 pub mod values;
 
-pub use client::{Client, ClientError, Follow, PATIENCE};
+pub use client::{COMMIT_TIMEOUT, COMMIT_TRIES_MAX, Client, ClientError, Follow, PATIENCE};
 pub use event::{ActionMotive, Event, EventKind, LinkUpCause, Message, ScriptEvent, Severity, SilenceMark};
 pub use framing::{RequestLines, encode, parse_request};
 pub use request::Request;

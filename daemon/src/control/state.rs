@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringbeat_cluster::state::{Change, Entry, History, OWN_AUTHOR, Outcome, Place, Short, Standing};
-use ringbeat_control::{ChangeReport, Committed, ErrorReply, StateReport, StoreState, code};
+use ringbeat_control::{COMMIT_TIMEOUT, COMMIT_TRIES_MAX, ChangeReport, Committed, ErrorReply, StateReport, StoreState, code};
 use ringbeat_failover_node::operations::store_state;
 use ringbeat_policy::desired::Notes;
 use tokio::time::Instant;
@@ -14,10 +14,6 @@ use tokio::time::Instant;
 use crate::messages::{StateDoor, StateNow};
 use crate::sys::clock::wall_ns;
 
-/// A change that is not committed after so long is given up; clients of the control socket wait a little longer.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// So often a change is proposed anew because the cluster has written something down beside the text meanwhile.
-const TRIES_MAX: usize = 8;
 const MAJORITY_POLL: Duration = Duration::from_millis(2);
 
 /// What somebody proposes.
@@ -101,7 +97,7 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
     let made_from = from.map(|from| find(&door.now(), &from)).transpose()?;
     // Nobody else may pass for the cluster.
     let author = if author == OWN_AUTHOR { format!("user {author}") } else { author };
-    let mut deadline = Instant::now() + PATIENCE;
+    let mut deadline = Instant::now() + COMMIT_TIMEOUT;
     await_majority(door, deadline).await.map_err(wrong)?;
     let mut tries = 1;
     let answer = loop {
@@ -114,15 +110,15 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
             Err(_) => {
                 let (standing, hint) = standing(door.condition().standing);
                 let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
-                let text = "timed out before the change was persisted on a majority of the nodes; it may have been \
-                     applied, or may be once a majority is back, so check `ringbeat config show` before you \
+                let text = "timed out before the change was persisted on a majority of the nodes, which are absent or \
+                     have slow disks; it may have been applied, or may be later, so check `ringbeat config show` before you \
                      repeat it";
                 return Err(wrong(format!("{text} ({standing}).{hint}")));
             }
         };
         // The cluster may have written something down beside the same text.
         let is_beside = matches!(answer, Ok(Outcome::Stale { .. }))
-            && tries < TRIES_MAX
+            && tries < COMMIT_TRIES_MAX
             && made_from.as_ref().is_some_and(|made_from| {
                 door.now()
                     .committed
@@ -132,7 +128,7 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
             break answer;
         }
         tries += 1;
-        deadline = Instant::now() + PATIENCE;
+        deadline = Instant::now() + COMMIT_TIMEOUT;
     };
     match answer {
         Ok(Outcome::Committed { version: place }) => Ok(Committed { version: version(place) }),
