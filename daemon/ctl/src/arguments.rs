@@ -219,15 +219,14 @@ pub(crate) enum Verb {
     /// Needs no daemon and no key, so it runs on any machine and against any engine. Prints each outage, and a summary at the
     /// end or on Ctrl-C. Exits with 5 if the address does not answer at the end.
     Probe(crate::probe::ProbeOptions),
-    /// Apply a changed ringbeat.toml to this node's running daemon.
+    /// Apply a changed ringbeat.toml to this node, or to all nodes.
     ///
-    /// Lists the changes that took effect, and those that need a restart. An invalid file changes nothing. Run it on every
-    /// node: a change of nodes, votes, timeouts or addresses completes when all nodes have it.
-    Reload {
-        /// Only show what would change.
-        #[arg(long)]
-        check: bool,
-    },
+    /// Lists the changes that took effect, and those that need a restart. An invalid file changes nothing. A change of
+    /// nodes, votes, timeouts or addresses completes when all nodes have it.
+    ///
+    /// With --all, shows a plan, then uses ssh to copy this node's file to all nodes with the next version, reload them, and
+    /// restart them gracefully if a change needs that. Resources keep running. Safe to repeat after a failure.
+    Reload(crate::reload::ReloadOptions),
     /// Prepare a graceful restart of this node's daemon.
     ///
     /// Restart ringbeatd within --ms, and resources keep running.

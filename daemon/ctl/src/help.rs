@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
 ];
 
 /// Examples for the common tasks whose description has none. Each is for the longest command that it begins with.
-const EXAMPLES: [&str; 49] = [
+const EXAMPLES: [&str; 50] = [
     "mon -1",
     "top",
     "status",
@@ -31,6 +31,7 @@ const EXAMPLES: [&str; 49] = [
     "link hb0",
     "explain web",
     "reload --check",
+    "reload --all",
     "report",
     "import /etc/keepalived/keepalived.conf",
     "bench --html bench.html",

@@ -35,7 +35,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
     let cluster = Cluster { config: &arguments.config, socket: &socket, output };
     match &arguments.verb {
         Verb::Mon(options) => crate::mon::run(&cluster, options),
-        Verb::Reload { check } => crate::reload::run(&cluster, arguments.socket.is_some(), *check),
+        Verb::Reload(options) if options.all => {
+            setup::lifecycle::refuse_other_cluster(arguments)?;
+            setup::node_change::reload_all::run(output, &options.for_all())
+        }
+        Verb::Reload(options) => crate::reload::run(&cluster, arguments.socket.is_some(), options.check),
         Verb::Top => crate::top::run(&cluster),
         Verb::Trace(options) => crate::trace::run(&cluster, options),
         Verb::Quorum { verb } => quorum(arguments, output, verb.as_ref()),
@@ -142,7 +146,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         }
         Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
         Verb::Property { .. } | Verb::Stonith { .. } | Verb::Agent { .. } => Ok(()),
-        Verb::Import(_) | Verb::Reload { .. } | Verb::Trace(_) | Verb::Probe(_) => Ok(()),
+        Verb::Import(_) | Verb::Reload(_) | Verb::Trace(_) | Verb::Probe(_) => Ok(()),
         Verb::Metrics => {
             let mut client = cluster.client()?;
             output.raw(metrics::encode(client.snapshot()?.into()).as_bytes())

@@ -91,6 +91,7 @@ mod resource_reload;
 mod restarts;
 mod ring_links;
 mod rings;
+mod routine_jobs;
 mod routing;
 mod sandbox;
 mod screens;
@@ -266,6 +267,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         kernels::TESTS,
         hostile::TESTS,
         keys::TESTS,
+        routine_jobs::TESTS,
         pins::TESTS,
         programs::TESTS,
         address::TESTS,

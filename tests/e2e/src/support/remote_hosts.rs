@@ -2,12 +2,13 @@
 
 use std::{
     fs,
+    io::{BufRead as _, BufReader},
     os::unix::fs::{PermissionsExt as _, symlink},
     path::Path,
     process::{Command, ExitStatus, Stdio},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ringbeat_lab::{Lab, lab::program};
 
 /// The command runs outside the lab, where `sh` leads to n1 and `ssh` to any node.
@@ -31,6 +32,7 @@ start)
     setsid ringbeatd >>"$TOOLS/../log/$(uname -n).log" 2>&1 </dev/null 3>&- &
     for _ in $(seq 150); do answers && exit; sleep 0.1; done
     false ;;
+restart) "$0" stop && "$0" start ;;
 disable | stop)
     pid=$(pgrep --oldest --exact ringbeatd) && kill "$pid" || exit 0
     while [ -e "/proc/$pid" ]; do sleep 0.1; done ;;
@@ -67,23 +69,47 @@ pub(crate) fn empty(folder: &Path) -> Result<()> {
 
 /// Runs `ringbeat cluster` as if on n1. It must exit with `code` and print `words`.
 pub(crate) fn cluster(lab: &Lab, line: &str, code: i32, words: &str) -> Result<()> {
-    let (status, text) = cluster_output(lab, line)?;
-    ensure!(status.code() == Some(code) && text.contains(words), "`{line}`: {status}: {text}");
-    Ok(())
+    remote(lab, &format!("cluster {line}"), code, words)
 }
 
 /// The same, however it ends.
 pub(crate) fn cluster_output(lab: &Lab, line: &str) -> Result<(ExitStatus, String)> {
+    remote_output(lab, &format!("cluster {line}"))
+}
+
+/// The same for any command of `ringbeat` that uses ssh.
+pub(crate) fn remote(lab: &Lab, line: &str, code: i32, words: &str) -> Result<()> {
+    let (status, text) = remote_output(lab, line)?;
+    ensure!(status.code() == Some(code) && text.contains(words), "`{line}`: {status}: {text}");
+    Ok(())
+}
+
+/// Kills such a command as soon as it has printed `words`.
+pub(crate) fn interrupt(lab: &Lab, line: &str, words: &str) -> Result<()> {
+    let mut child = remote_command(lab, line)?.stdout(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();
+    let has_printed = lines.any(|line| line.is_ok_and(|line| line.contains(words)));
+    child.kill()?;
+    child.wait()?;
+    ensure!(has_printed, "`{line}` has not printed {words:?}");
+    Ok(())
+}
+
+fn remote_output(lab: &Lab, line: &str) -> Result<(ExitStatus, String)> {
+    let output = remote_command(lab, line)?.output()?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    Ok((output.status, text))
+}
+
+fn remote_command(lab: &Lab, line: &str) -> Result<Command> {
     let (tools, ringbeat) = (lab.dir().join("tools"), program("ringbeat")?);
     let node_path = format!("{}:{}", ringbeat.with_file_name("").display(), std::env::var("PATH")?);
-    let output = Command::new(ringbeat)
-        .arg("cluster")
+    let mut command = Command::new(ringbeat);
+    command
         .args(line.split(' '))
         .env("PATH", tools.join("outside"))
         .envs([("NODE_PATH", &node_path), ("LAB", &lab.spec().name)])
         .env("TOOLS", tools)
-        .stdin(Stdio::null())
-        .output()?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    Ok((output.status, text))
+        .stdin(Stdio::null());
+    Ok(command)
 }

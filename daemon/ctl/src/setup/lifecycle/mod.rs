@@ -66,7 +66,7 @@ pub(crate) struct NodeSelection {
 }
 
 /// Ignoring `--config` and `--socket` would act on another cluster than the one that was meant.
-pub(super) fn refuse_other_cluster(arguments: &Arguments) -> Result<(), SetupError> {
+pub(crate) fn refuse_other_cluster(arguments: &Arguments) -> Result<(), SetupError> {
     if arguments.socket.is_some() || arguments.config != node_config::default_path(None) {
         let message = format!("this command acts only on the cluster of {CONFIG_PATH}");
         return Err(SetupError::new(ErrorKind::Usage, message, "leave out --config and --socket"));

@@ -9,7 +9,7 @@ use super::super::shell::NodeShell;
 use super::member::Member;
 use super::options::CommonOptions;
 use super::plan::refusal;
-use super::{checked_host, connect, usage};
+use super::{checked_host, connect, local_shell, usage};
 use crate::output::Output;
 
 /// All nodes in the order of their ids, and the position of this one. `may_differ` accepts the keys that the command changes.
@@ -18,8 +18,16 @@ pub(super) fn survey(
     common: &CommonOptions,
     may_differ: fn(&str) -> bool,
 ) -> Result<(Vec<Member>, usize), SetupError> {
-    let local = "localhost".parse().map_err(|help: &str| usage(help.to_owned()))?;
-    let own: Member = Member::survey_during(NodeShell::open(&local, true, true)?, may_differ)?;
+    survey_others(output, common, Member::survey_during(local_shell()?, may_differ)?, may_differ)
+}
+
+/// The same, where this node has been read already.
+pub(super) fn survey_others(
+    output: Output,
+    common: &CommonOptions,
+    own: Member,
+    may_differ: fn(&str) -> bool,
+) -> Result<(Vec<Member>, usize), SetupError> {
     let others = own.config.nodes().iter().filter(|node| node.id() != own.config.own().id()).map(|node| {
         let shell: NodeShell = connect(output, &common.login(node.name()).map_err(usage)?)?;
         let member: Member = Member::survey_during(checked_host(shell, node.name())?, may_differ)?;

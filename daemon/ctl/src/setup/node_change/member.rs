@@ -59,12 +59,7 @@ impl Member {
             error.help = format!("`ringbeat reload --check` must succeed on {target}");
             error
         })?;
-        if pending.file != CONFIG_PATH {
-            let message = format!("{target}: ringbeatd runs from {}, not from {CONFIG_PATH}", pending.file);
-            let help = "edit that file on all nodes and run `ringbeat reload` on each; for a corosync.conf without a \
-                        node list, use `ringbeat cluster add` and `remove`";
-            return Err(SetupError::new(ErrorKind::Refused, message, help));
-        }
+        check_default_file(&shell, &pending)?;
         if let Some(change) = pending.applied.iter().find(|change| !may_differ(&change.key)) {
             let message =
                 format!("{target}: {} has changed in {CONFIG_PATH} since the last reload", change.key);
@@ -74,6 +69,11 @@ impl Member {
                 "run `ringbeat reload` there, or undo the edit",
             ));
         }
+        Self::read(shell)
+    }
+
+    /// Reads the node's file, whatever its daemon runs with.
+    pub(super) fn read(mut shell: NodeShell) -> Result<Self, SetupError> {
         let hostname = shell.check("read the host name", "uname -n")?;
         let text =
             String::from_utf8_lossy(&files::read(&mut shell, CONFIG_PATH)?.unwrap_or_default()).into_owned();
@@ -131,6 +131,18 @@ impl Member {
         let store: StoreAnswer = ask(&mut self.shell, "config show")?;
         Ok(Some(store.standing).filter(|standing| StoreState::of(standing) != StoreState::Settled))
     }
+}
+
+/// Refuses a daemon that runs from another file than the one that these commands edit.
+pub(super) fn check_default_file(shell: &NodeShell, pending: &ReloadReport) -> Result<(), SetupError> {
+    let target = &shell.target;
+        if pending.file != CONFIG_PATH {
+            let message = format!("{target}: ringbeatd runs from {}, not from {CONFIG_PATH}", pending.file);
+            let help = "edit that file on all nodes and run `ringbeat reload` on each; for a corosync.conf without a \
+                        node list, use `ringbeat cluster add` and `remove`";
+            return Err(SetupError::new(ErrorKind::Refused, message, help));
+        }
+    Ok(())
 }
 
 /// Whether `ringbeat -o json` failed with that error code. Warnings may surround the line of JSON.

@@ -10,6 +10,7 @@ mod member;
 mod new_ports;
 mod options;
 mod plan;
+pub(crate) mod reload_all;
 mod secrets;
 pub(crate) mod timeout;
 
@@ -25,7 +26,7 @@ use serde::Serialize;
 use self::edit::NodeListEdit;
 use self::member::{Member, NodeRow};
 use self::options::ChangeRequest;
-pub(crate) use self::options::NodeChangeVerb;
+pub(crate) use self::options::{CommonOptions, NodeChangeVerb};
 use self::plan::{ChangePlan, refusal};
 use super::error::{ErrorKind, SetupError};
 use super::files::{self, STATE_PATH};
@@ -121,6 +122,10 @@ fn usage(message: String) -> SetupError {
     SetupError::new(ErrorKind::Usage, message, "see --help")
 }
 
+fn local_shell() -> Result<NodeShell, SetupError> {
+    NodeShell::open(&"localhost".parse().map_err(|help: &str| usage(help.to_owned()))?, true, true)
+}
+
 fn connect(output: Output, target: &SshTarget) -> Result<NodeShell, SetupError> {
     output.narrate(|_| format!("Checking {target}\n"));
     NodeShell::open(target, false, true)
@@ -130,8 +135,7 @@ impl NodeChange {
     /// Surveys all nodes, and changes none.
     fn prepare(output: Output, request: &ChangeRequest<'_>) -> Result<Self, Failure> {
         let login = |name: &str| request.common.login(name).map_err(usage);
-        let local = "localhost".parse().map_err(|help: &str| usage(help.to_owned()))?;
-        let mut own = Member::survey(NodeShell::open(&local, true, true)?)?;
+        let mut own = Member::survey(local_shell()?)?;
         let quorum: QuorumReport = ask(&mut own.shell, "quorum")?;
         let pending: ReloadReport = ask(&mut own.shell, "reload --check")?;
         let mut shells = SetupError::collect(request.add.iter().map(|target| connect(output, target)))?;

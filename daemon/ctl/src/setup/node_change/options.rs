@@ -79,16 +79,16 @@ pub(crate) struct EntryOptions {
 pub(crate) struct CommonOptions {
     /// Log in as this user, who needs passwordless sudo [default: as ssh does].
     #[arg(long)]
-    pub(super) user: Option<String>,
+    pub(crate) user: Option<String>,
     /// How long to wait for the change to complete.
     #[arg(long, value_name = "TIME", default_value = "2m")]
-    pub(super) wait: Span,
+    pub(crate) wait: Span,
     /// Do not ask for confirmation.
     #[arg(long)]
-    pub(super) yes: bool,
+    pub(crate) yes: bool,
     /// Only show the plan.
     #[arg(long)]
-    pub(super) check: bool,
+    pub(crate) check: bool,
 }
 
 /// Any of the three commands.
