@@ -257,7 +257,7 @@ pub(crate) enum Verb {
     /// with haresources. Settings without an equivalent are listed with their lines.
     /// Comments that start with FILL IN mark values that the files leave open.
     Import(crate::import::ImportOptions),
-    /// Rotate the cluster key without downtime: add, use, drop.
+    /// Rotate the cluster key without downtime.
     Key {
         #[command(subcommand)]
         verb: KeyVerb,

@@ -14,6 +14,7 @@ use serde_json::json;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::render;
+use crate::setup::node_change::{CommonOptions, key_rotation};
 
 /// The files have been changed: whoever would be parted by that was asked for before.
 const WHOEVER: u64 = u64::MAX;
@@ -21,6 +22,11 @@ const WHOEVER: u64 = u64::MAX;
 /// A step of a key change.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyVerb {
+    /// Replace the key on all nodes, through ssh.
+    ///
+    /// Creates a key, and takes every node through the three steps. Resources keep running. Safe to repeat: it then completes
+    /// the rotation that is in progress.
+    Rotate(CommonOptions),
     /// Show each node's keys, and the nodes that the next step waits for.
     Status,
     /// Step 1, on every node: also accept the key in a file.
@@ -57,6 +63,7 @@ pub(crate) struct Without {
 pub(crate) fn run(config: &Path, socket: &Path, output: Output, verb: &KeyVerb) -> Result<(), Failure> {
     let connect = || Client::connect(socket);
     let report = match verb {
+        KeyVerb::Rotate(options) => return key_rotation::run(output, options),
         KeyVerb::Status => connect()?.keys()?,
         KeyVerb::Add { file } => {
             let key = AuthKey::load(file)?;

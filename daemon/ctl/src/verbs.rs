@@ -164,7 +164,12 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Config { verb: ConfigVerb::Edit(_) | ConfigVerb::Backup(_) | ConfigVerb::Restore(_) } => Ok(()),
         Verb::Config { verb: ConfigVerb::Example } => output.raw(Config::example().as_bytes()),
         Verb::Config { verb: ConfigVerb::Show { .. } | ConfigVerb::History } | Verb::Explain { .. } => Ok(()),
-        Verb::Key { verb } => key::run(&arguments.config, cluster.socket, output, verb),
+        Verb::Key { verb } => {
+            if matches!(verb, key::KeyVerb::Rotate(_)) {
+                crate::setup::lifecycle::refuse_other_cluster(arguments)?;
+            }
+            key::run(&arguments.config, cluster.socket, output, verb)
+        }
         Verb::Keygen { path } => keygen(output, path),
         Verb::Completions { shell } => completions(output, *shell),
         Verb::Stalls => output.raw(format!("{}\n", crate::setup::stalls::longest_us()).as_bytes()),

@@ -8,6 +8,7 @@ use ringbeat_lab::Lab;
 use crate::{
     ALL, Ctx, Test,
     support::{
+        commands::ringbeat,
         expect::{client, link, status},
         floating_ip::LONG,
         holder_watch::Serving,
@@ -18,6 +19,7 @@ use crate::{
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "routine_jobs/reload_all", needs: ALL, timeout: LONG, run: reload_all },
+    Test { name: "routine_jobs/key_rotate", needs: ALL, timeout: LONG, run: key_rotate },
 ];
 
 const RELOAD: &str = "reload --all --yes";
@@ -79,6 +81,49 @@ fn reload_all(ctx: &mut Ctx) -> Result<()> {
         ensure!(link(&node, 1).is_err(), "{} still has link 1", node.name());
         node.in_network(|| TcpStream::connect("127.0.0.1:9664"))??;
     }
+    serving.is_undisturbed()?;
+    serving.judge()
+}
+
+/// The one key that all nodes have, on their disks too.
+fn only_key(lab: &Lab) -> Result<Vec<u8>> {
+    let key = fs::read(lab.node("n1")?.etc().join("authkey"))?;
+    for node in lab.nodes() {
+        let report = client(&node)?.keys()?;
+        ensure!(report.next.is_none() && report.former.is_none(), "{}: {report:?}", node.name());
+        ensure!(fs::read(node.etc().join("authkey"))? == key, "{} has another key", node.name());
+        for end in ["next", "former", "to_come"] {
+            ensure!(!node.etc().join(format!("authkey.{end}")).exists(), "{} has authkey.{end}", node.name());
+        }
+    }
+    Ok(key)
+}
+
+fn key_rotate(ctx: &mut Ctx) -> Result<()> {
+    let serving = Serving::start(ctx, 3)?;
+    let lab = &serving.lab;
+    prepare(lab)?;
+    let mut keys = vec![only_key(lab)?];
+    remote(lab, "key rotate --check", 0, "will create a key")?;
+    ensure!(only_key(lab)? == keys[0], "the preview has changed the key");
+    for stop in [None, Some("Step 1"), Some("Step 2: n2"), Some("Step 3")] {
+        if let Some(words) = stop {
+            ctx.step(&format!("interrupted at {words}"));
+            interrupt(lab, "key rotate --yes", words)?;
+        }
+        remote(lab, "key rotate --yes", 0, "and accept no other")?;
+        let key = only_key(lab)?;
+        ensure!(!keys.contains(&key), "the key is not new");
+        keys.push(key);
+    }
+
+    ctx.step("a rotation that was begun by hand on one node");
+    let n3 = lab.node("n3")?;
+    ringbeat(&n3, "keygen --path /etc/ringbeat/authkey.to_come", 0)?;
+    ringbeat(&n3, "key add /etc/ringbeat/authkey.to_come", 0)?;
+    let begun = fs::read(n3.etc().join("authkey.next"))?;
+    remote(lab, "key rotate --yes", 0, "will complete the rotation")?;
+    ensure!(only_key(lab)? == begun, "the nodes have another key than the one that was added");
     serving.is_undisturbed()?;
     serving.judge()
 }

@@ -5,6 +5,7 @@
 pub(crate) mod add_link;
 mod all_files;
 mod edit;
+pub(crate) mod key_rotation;
 mod link_edit;
 mod member;
 mod new_ports;
@@ -300,7 +301,7 @@ impl NodeChange {
             let members = self.members.iter_mut().map(|(member, _)| &mut member.shell);
             let mut shells: Vec<&mut NodeShell> =
                 members.chain(self.newcomers.iter_mut().map(|it| &mut it.shell)).collect();
-            secrets::rotate_key(&mut shells, &self.next)?;
+            key_rotation::replace_key(self.output, &mut shells, &self.next)?;
         }
         Ok(())
     }
