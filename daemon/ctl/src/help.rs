@@ -1,23 +1,35 @@
-//! The top-level help, with the commands grouped by task. clap can only list them under one heading.
+//! The top-level help and that of `cluster`, with the commands grouped by task. clap can only list them under one heading.
 
 use std::fmt::Write as _;
 
 use clap::Command;
 
-const GROUPS: [(&str, &[&str]); 4] = [
-    ("Daily", &["mon", "top", "resource", "node", "why", "events", "doctor", "fence"]),
+/// A title, and the names of its commands.
+type CommandGroup = (&'static str, &'static [&'static str]);
+
+const GROUPS: [CommandGroup; 4] = [
+    ("Daily commands", &["mon", "top", "resource", "node", "why", "events", "doctor", "fence"]),
     (
-        "Setup",
+        "Setup commands",
         &["cluster", "stonith", "agent", "constraint", "property", "attribute", "config", "reload", "import"],
     ),
     (
-        "Diagnostic",
+        "Diagnostic commands",
         &[
             "status", "quorum", "link", "trace", "peers", "explain", "simulate", "bench", "tune", "probe",
             "report",
         ],
     ),
-    ("Specialist", &["key", "keygen", "metrics", "stats", "handover", "cpg", "completions"]),
+    ("Specialist commands", &["key", "keygen", "metrics", "stats", "handover", "cpg", "completions"]),
+];
+
+const CLUSTER_GROUPS: [CommandGroup; 6] = [
+    ("Create, start and stop", &["setup", "start", "stop", "destroy"]),
+    ("Change nodes and links", &["add-node", "remove-node", "replace-node", "add-link", "timeout"]),
+    ("Test", &["qualify", "drill"]),
+    ("Migrate from keepalived or Pacemaker", &["trial", "takeover"]),
+    ("Repair", &["recover"]),
+    ("Only for a corosync.conf without a node list", &["nodes", "confirm"]),
 ];
 
 /// Examples for the common tasks whose description has none. Each is for the longest command that it begins with.
@@ -94,20 +106,26 @@ fn add_example(command: Command, example: &str, rest: &str) -> Command {
     command.after_help(text)
 }
 
-/// Replaces the command's list of subcommands with the groups.
+/// Replaces the lists of subcommands with the groups.
 pub(crate) fn grouped(command: Command) -> Command {
+    let command: Command = command.mut_subcommand("cluster", |cluster| with_groups(cluster, &CLUSTER_GROUPS));
+    with_groups(with_examples(command), &GROUPS)
+}
+
+fn with_groups(command: Command, groups: &[CommandGroup]) -> Command {
     let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
+    let width: usize = groups.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
-    for (title, names) in GROUPS {
-        let _ = writeln!(template, "\n{header}{title} commands:{header:#}");
-        for name in names {
+    for (title, names) in groups {
+        let _ = writeln!(template, "\n{header}{title}:{header:#}");
+        for name in *names {
             let about =
                 command.find_subcommand(name).and_then(Command::get_about).cloned().unwrap_or_default();
-            let _ = writeln!(template, "  {literal}{name:<11}{literal:#}  {about}");
+            let _ = writeln!(template, "  {literal}{name:<width$}{literal:#}  {about}");
         }
     }
     let _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
-    with_examples(command).help_template(template)
+    command.help_template(template)
 }
 
 #[cfg(test)]
@@ -132,12 +150,14 @@ mod tests {
 
     #[test]
     fn each_command_is_in_one_group() {
-        let command = Arguments::command();
-        let mut all: Vec<_> =
-            command.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name).collect();
-        let mut listed = GROUPS.map(|(_, names)| names).concat();
-        all.sort_unstable();
-        listed.sort_unstable();
-        assert_eq!(all, listed);
+        let top = Arguments::command();
+        for (command, groups) in [(&top, &GROUPS[..]), (top.find_subcommand("cluster").unwrap(), &CLUSTER_GROUPS)] {
+            let mut all: Vec<_> =
+                command.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name).collect();
+            let mut listed: Vec<_> = groups.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+            all.sort_unstable();
+            listed.sort_unstable();
+            assert_eq!(all, listed);
+        }
     }
 }
