@@ -68,6 +68,7 @@ mod monitoring;
 mod moves;
 mod network;
 mod new_daemon;
+mod network_managers;
 mod nics;
 mod node_commands;
 mod outages;
@@ -268,6 +269,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         hostile::TESTS,
         keys::TESTS,
         routine_jobs::TESTS,
+        network_managers::TESTS,
         pins::TESTS,
         programs::TESTS,
         address::TESTS,
