@@ -88,12 +88,35 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "releases/database", needs: crate::releases::NEEDS, timeout: LONG, run: upgrade::of_paf },
     Test { name: "comparison/killed_nginx", needs: SERIES, timeout: HOURS, run: comparison::killed_nginx },
     Test { name: "comparison/killed_pgsql", needs: SERIES, timeout: HOURS, run: comparison::killed_pgsql },
-    Test { name: "comparison/tuned_peers", needs: SERIES, timeout: HOURS, run: comparison::tuned_peers },
     Test {
-        name: "comparison/crashed_primary",
+        name: "comparison/crash_ringbeat",
         needs: SERIES,
         timeout: HOURS,
-        run: comparison::crashed_primary,
+        run: comparison::crash_under_ringbeat,
+    },
+    Test {
+        name: "comparison/crash_pacemaker",
+        needs: SERIES,
+        timeout: HOURS,
+        run: comparison::crash_under_pacemaker,
+    },
+    Test {
+        name: "comparison/crash_tuned_pacemaker",
+        needs: SERIES,
+        timeout: HOURS,
+        run: comparison::crash_under_tuned_pacemaker,
+    },
+    Test {
+        name: "comparison/crash_patroni",
+        needs: SERIES,
+        timeout: HOURS,
+        run: comparison::crash_under_patroni,
+    },
+    Test {
+        name: "comparison/crash_tuned_patroni",
+        needs: SERIES,
+        timeout: HOURS,
+        run: comparison::crash_under_tuned_patroni,
     },
 ];
 

@@ -1,5 +1,6 @@
 //! Ringbeat beside Pacemaker and Patroni, with the same agents and operations. Each test prints a line for each engine, and fails only
-//! if a service does not return or a write is lost. `RINGBEAT_RUNS` is the number of faults.
+//! if a service does not return or a write is lost. `RINGBEAT_RUNS` is the number of faults. The tests that kill a server allow four,
+//! because Ringbeat moves it after the fifth; `--repeat` gives more.
 
 mod cib;
 mod engine;
@@ -141,17 +142,25 @@ fn kill_repeatedly(ctx: &Ctx, victim: &Victim, engine: Engine, monitor_ms: u32) 
     Ok(outages)
 }
 
-/// The pgsql agent and Patroni, with each engine's default timings.
-pub(super) fn crashed_primary(ctx: &mut Ctx) -> Result<()> {
+/// Each engine and setting has a test of its own, because ten crashes take up to ten minutes.
+pub(super) fn crash_under_ringbeat(ctx: &mut Ctx) -> Result<()> {
     compare_pgsql(ctx, Engine::Ringbeat, Some("With the lease"))?;
-    compare_pgsql(ctx, Engine::Ringbeat, None)?;
-    compare_pgsql(ctx, Engine::Pacemaker { token_ms: None }, None)?;
+    compare_pgsql(ctx, Engine::Ringbeat, None)
+}
+
+pub(super) fn crash_under_pacemaker(ctx: &mut Ctx) -> Result<()> {
+    compare_pgsql(ctx, Engine::Pacemaker { token_ms: None }, None)
+}
+
+pub(super) fn crash_under_tuned_pacemaker(ctx: &mut Ctx) -> Result<()> {
+    compare_pgsql(ctx, Engine::Pacemaker { token_ms: Some(100) }, None)
+}
+
+pub(super) fn crash_under_patroni(ctx: &mut Ctx) -> Result<()> {
     compare_patroni(ctx, "Patroni", patroni::DEFAULT)
 }
 
-/// The same crash, with the shortest timings that the other engines accept.
-pub(super) fn tuned_peers(ctx: &mut Ctx) -> Result<()> {
-    compare_pgsql(ctx, Engine::Pacemaker { token_ms: Some(100) }, None)?;
+pub(super) fn crash_under_tuned_patroni(ctx: &mut Ctx) -> Result<()> {
     compare_patroni(ctx, "Patroni, ttl 7 s", patroni::TUNED)
 }
 
