@@ -230,7 +230,8 @@ impl Client {
         let from = from.map(str::to_owned);
         let (author, reason, value) = (author.to_owned(), reason.to_owned(), value.to_owned());
         // The daemon says why a change is slow, so the client must not give up first.
-        let usual: Option<Duration> = self.stream.get_ref().read_timeout().map_err(ClientError::of_transfer)?;
+        let usual: Option<Duration> =
+            self.stream.get_ref().read_timeout().map_err(ClientError::of_transfer)?;
         let longer: Option<Duration> = usual.map(|usual| usual + COMMIT_TIMEOUT * COMMIT_TRIES_MAX);
         self.stream.get_ref().set_read_timeout(longer).map_err(ClientError::of_transfer)?;
         let answer = self.ask(Request::Propose { from, author, reason, value, whole });

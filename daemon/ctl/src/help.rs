@@ -151,7 +151,9 @@ mod tests {
     #[test]
     fn each_command_is_in_one_group() {
         let top = Arguments::command();
-        for (command, groups) in [(&top, &GROUPS[..]), (top.find_subcommand("cluster").unwrap(), &CLUSTER_GROUPS)] {
+        for (command, groups) in
+            [(&top, &GROUPS[..]), (top.find_subcommand("cluster").unwrap(), &CLUSTER_GROUPS)]
+        {
             let mut all: Vec<_> =
                 command.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name).collect();
             let mut listed: Vec<_> = groups.iter().flat_map(|(_, names)| names.iter().copied()).collect();

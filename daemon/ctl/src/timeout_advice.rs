@@ -21,7 +21,8 @@ pub(crate) fn covers(outage_ms: f64, interval_ms: f64, timeout_ms: f64) -> bool 
 
 /// The fastest usual timing that covers an outage.
 pub(crate) fn shortest_covering(outage_ms: f64) -> Option<Timing> {
-    Timing::steps().find(|timing| covers(outage_ms, f64::from(timing.interval_us) / 1000.0, timing.timeout_ms()))
+    Timing::steps()
+        .find(|timing| covers(outage_ms, f64::from(timing.interval_us) / 1000.0, timing.timeout_ms()))
 }
 
 /// Whether this node is a virtual machine, or has taken the profile `guest` from one.
@@ -46,11 +47,17 @@ pub(crate) struct TimeoutAdvice {
 
 impl TimeoutAdvice {
     /// No measurement shows a live migration or a snapshot, so virtual machines get nothing shorter than the profile `guest`.
-    pub(crate) fn new<'l>(measured: Timing, has_guests: bool, links: impl IntoIterator<Item = &'l LinkReport>) -> Self {
+    pub(crate) fn new<'l>(
+        measured: Timing,
+        has_guests: bool,
+        links: impl IntoIterator<Item = &'l LinkReport>,
+    ) -> Self {
         let guest: Timing = Profile::Guest.into();
-        let advised: Timing = if has_guests && measured.timeout() <= guest.timeout() { guest } else { measured };
+        let advised: Timing =
+            if has_guests && measured.timeout() <= guest.timeout() { guest } else { measured };
         let has_it = |link: &LinkReport| {
-            u128::from(link.deadline_us) == advised.timeout().as_micros() && is_guest(link) == (advised == guest)
+            u128::from(link.deadline_us) == advised.timeout().as_micros()
+                && is_guest(link) == (advised == guest)
         };
         Self { measured, advised, is_configured: links.into_iter().all(has_it) }
     }
@@ -93,7 +100,8 @@ mod tests {
 
     #[test]
     fn the_timeout_leaves_a_quarter_after_the_outage_and_an_interval() {
-        let timeouts = [10.0, 10.1, 275.0, 276.0, 1401.0].map(|ms| shortest_covering(ms).map(Timing::timeout_ms));
+        let timeouts =
+            [10.0, 10.1, 275.0, 276.0, 1401.0].map(|ms| shortest_covering(ms).map(Timing::timeout_ms));
         assert_eq!(timeouts, [Some(20.0), Some(50.0), Some(500.0), Some(1000.0), None]);
     }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringbeat_cluster::state::{Change, Entry, History, OWN_AUTHOR, Outcome, Place, Short, Standing};
-use ringbeat_control::{COMMIT_TIMEOUT, COMMIT_TRIES_MAX, ChangeReport, Committed, ErrorReply, StateReport, StoreState, code};
+use ringbeat_control::{
+    COMMIT_TIMEOUT, COMMIT_TRIES_MAX, ChangeReport, Committed, ErrorReply, StateReport, StoreState, code,
+};
 use ringbeat_failover_node::operations::store_state;
 use ringbeat_policy::desired::Notes;
 use tokio::time::Instant;

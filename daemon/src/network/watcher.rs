@@ -289,7 +289,7 @@ impl NetworkWatcher {
                 // An interface that is not configured yet would look dedicated.
                 if binding.path.is_some() {
                     nics.push(TunedNic {
-link: configured.id(),
+                        link: configured.id(),
                         ifindex: port.ifindex,
                         is_wanted: configured.tune() && !is_shared,
                         is_shared,

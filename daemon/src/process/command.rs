@@ -114,7 +114,9 @@ pub fn run() -> ExitCode {
         return print_json(probe_ports(request, &arguments.port));
     }
     if arguments.reserve_ports {
-        return report(source::load(&arguments.config).and_then(|(config, ..)| reserve(config.own().ports())));
+        return report(
+            source::load(&arguments.config).and_then(|(config, ..)| reserve(config.own().ports())),
+        );
     }
     if arguments.release_ports {
         return report(reserve(&[]));

@@ -169,9 +169,15 @@ fn ports_of_others(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("one port has no cable, and one switch has another host");
     shell(&switch, "ip link set n2l2 down")?;
-    shell(&switch, "ip address add 192.0.2.1/24 dev br1; setsid -f ping -qi 0.2 -w 60 192.0.2.2 >/dev/null 2>&1")?;
+    shell(
+        &switch,
+        "ip address add 192.0.2.1/24 dev br1; setsid -f ping -qi 0.2 -w 60 192.0.2.2 >/dev/null 2>&1",
+    )?;
     let (_, said) = cluster_output(&lab, &format!("{SETUP} --check"))?;
     ensure!(said.contains("no carrier on hb2 on n2;"), "{said}");
-    ensure!(said.matches("other hosts").count() == 1 && said.contains("hb1 on n3 are on a network with"), "{said}");
+    ensure!(
+        said.matches("other hosts").count() == 1 && said.contains("hb1 on n3 are on a network with"),
+        "{said}"
+    );
     lab.down()
 }

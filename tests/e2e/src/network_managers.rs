@@ -17,7 +17,12 @@ use crate::{
 };
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "network_managers/networkd", needs: PACKAGES, timeout: LONG, run: |ctx| run(ctx, &NETWORKD) },
+    Test {
+        name: "network_managers/networkd",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: |ctx| run(ctx, &NETWORKD),
+    },
     // The tests do not install NetworkManager, because it would take over the machine's interfaces.
     Test { name: "network_managers/network_manager", needs: SWEEP, timeout: LONG, run: |ctx| run(ctx, &NM) },
 ];
@@ -92,18 +97,27 @@ fn run(ctx: &mut Ctx, manager: &Manager) -> Result<()> {
     let losses = || anyhow::Ok(ringbeat(&n2, "events", 0)?.matches("link_down").count());
     shell(&n1, "setsid -f sh -c 'ip -o monitor address >/run/addresses' >/dev/null 2>&1")?;
     let before = losses()?;
-    shell(&n1, &format!("set -e; systemctl stop {unit}; rm -rf {}; systemctl start {unit}", manager.runtime))?;
+    shell(
+        &n1,
+        &format!("set -e; systemctl stop {unit}; rm -rf {}; systemctl start {unit}", manager.runtime),
+    )?;
     wait("it has seen the port", || Ok(shell(&n1, manager.is_unmanaged).is_ok()))?;
     shell(&n1, manager.wait_online)?;
     // Two of NetworkManager's attempts.
     thread::sleep(Duration::from_secs(5));
     let changes = output(&n1, "cat /run/addresses")?;
-    ensure!(!changes.lines().any(|line| line.starts_with("Deleted") && line.contains("10.77.1.1")), "{changes}");
+    ensure!(
+        !changes.lines().any(|line| line.starts_with("Deleted") && line.contains("10.77.1.1")),
+        "{changes}"
+    );
     ensure!(losses()? == before && !is_warned(&n2, manager)?, "{}", ringbeat(&n2, "events", 0)?);
 
     ctx.step("the port is given back");
     shell(&n1, "ringbeatd --release-ports")?;
-    shell(&n1, &format!("set -e; systemctl stop {unit}; rm -rf {}; systemctl start {unit}", manager.runtime))?;
+    shell(
+        &n1,
+        &format!("set -e; systemctl stop {unit}; rm -rf {}; systemctl start {unit}", manager.runtime),
+    )?;
     wait_for(Duration::from_secs(30), "mon warns again", || is_warned(&n2, manager))?;
 
     ctx.step("within one boot, that needs no restart of the manager");

@@ -25,7 +25,10 @@ pub(super) const TESTS: &[Test] = &[
 const RELOAD: &str = "reload --all --yes";
 
 fn files(lab: &Lab) -> Result<Vec<String>> {
-    Ok(lab.nodes().map(|node| fs::read_to_string(node.etc().join("ringbeat.toml"))).collect::<Result<_, _>>()?)
+    Ok(lab
+        .nodes()
+        .map(|node| fs::read_to_string(node.etc().join("ringbeat.toml")))
+        .collect::<Result<_, _>>()?)
 }
 
 fn all_run(lab: &Lab, version: u64) -> Result<()> {

@@ -99,7 +99,14 @@ impl TestPlan {
                 peers.push((peer, up.iter().map(|link| link.id).collect()));
             }
         }
-        Ok(Self { cluster: status.cluster, node: status.node_name, node_id: status.node_id, links, peers, skipped })
+        Ok(Self {
+            cluster: status.cluster,
+            node: status.node_name,
+            node_id: status.node_id,
+            links,
+            peers,
+            skipped,
+        })
     }
 
     /// Puts the peers with higher ids first. If all nodes test at once, they then do not all probe the same peer.

@@ -329,7 +329,9 @@ fn text(report: &TuneReport, screen: Screen) -> String {
         text.push_str("Interrupted: these are the results so far.\n");
     }
     text + &match report.advised_timeout {
-        Some(advice) => advice.text() + "First run this on every node under peak load, and take the longest timeout.\n",
+        Some(advice) => {
+            advice.text() + "First run this on every node under peak load, and take the longest timeout.\n"
+        }
         None => "No timeout fits. Check the links for loss with `ringbeat link`.\n".to_owned(),
     }
 }

@@ -186,7 +186,9 @@ impl Change<'_> {
         let began: Instant = Instant::now();
         loop {
             let is_last: bool = began.elapsed() >= CONTENTION_TIMEOUT;
-            if let Some(applied) = self.edit_once(&edit, is_last).map_err(|failure| self.explained(failure))? {
+            if let Some(applied) =
+                self.edit_once(&edit, is_last).map_err(|failure| self.explained(failure))?
+            {
                 return Ok(applied);
             }
             // Commands that began together would meet again. Pausing for up to the time so far doubles the spread in each round.

@@ -253,7 +253,11 @@ fn apply(
             &plan.config,
             (crate::arguments::KEY_PATH, &key),
         )?;
-        if nodes[index].is_running { Ok(()) } else { reservation::reserve(shell, &config, &nodes[index].name) }
+        if nodes[index].is_running {
+            Ok(())
+        } else {
+            reservation::reserve(shell, &config, &nodes[index].name)
+        }
     })?;
     output.narrate(|_| "Starting ringbeatd\n".to_owned());
     on_all(shells, |index, shell| install::start(shell, &plan.nodes[index].actions))?;

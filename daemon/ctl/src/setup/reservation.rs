@@ -19,7 +19,8 @@ pub(super) fn reserve(shell: &mut NodeShell, config: &Config, node: &str) -> Res
 }
 
 pub(super) fn release(shell: &mut NodeShell) -> Result<(), SetupError> {
-    let script: String =
-        format!("if [ -e {NETWORK_MANAGER_FILE} ] || [ -e {NETWORKD_FILE} ]; then ringbeatd --release-ports; fi");
+    let script: String = format!(
+        "if [ -e {NETWORK_MANAGER_FILE} ] || [ -e {NETWORKD_FILE} ]; then ringbeatd --release-ports; fi"
+    );
     shell.check("release the heartbeat ports", &script).map(drop)
 }

@@ -129,8 +129,9 @@ impl OperationChannel for NodeShell {
 
 pub(super) fn failure(shell: &NodeShell, verb: &str, output: &str) -> SetupError {
     let json = serde_json::from_str::<serde_json::Value>(output).unwrap_or_default();
-    let mut error: SetupError =
-        shell.error(&format!("run `ringbeat {verb}`")).quoting(json["error"]["message"].as_str().unwrap_or(output));
+    let mut error: SetupError = shell
+        .error(&format!("run `ringbeat {verb}`"))
+        .quoting(json["error"]["message"].as_str().unwrap_or(output));
     if let Some(help) = json["error"]["help"].as_str() {
         error.help = format!("on that node: {}", one_line(help));
     }

@@ -99,7 +99,8 @@ impl TrialReport {
             watched_s: snapshot.status.uptime_ms / 1000,
             timeout_ms: snapshot.links.iter().map(|it| it.deadline_us / 1000).max().unwrap_or(0),
             recommended_timeout_ms: timing.map(|it| it.timeout().as_millis() as u64),
-advised_timeout: timing.map(|it| TimeoutAdvice::new(it, has_guests(&snapshot.links), &snapshot.links)),
+            advised_timeout: timing
+                .map(|it| TimeoutAdvice::new(it, has_guests(&snapshot.links), &snapshot.links)),
             peers,
             stall_max_ms,
         })
@@ -168,7 +169,9 @@ advised_timeout: timing.map(|it| TimeoutAdvice::new(it, has_guests(&snapshot.lin
                 "{}Outages shorter than the interval of {resolution_ms} ms can pass unseen; `ringbeat tune` tests shorter timeouts.\n",
                 advice.text()
             ),
-            None if self.peers.iter().any(|peer| peer.heartbeats > 0) => "No timeout up to 2 s covers that.\n".to_owned(),
+            None if self.peers.iter().any(|peer| peer.heartbeats > 0) => {
+                "No timeout up to 2 s covers that.\n".to_owned()
+            }
             None => String::new(),
         };
         format!(

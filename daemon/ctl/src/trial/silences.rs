@@ -82,7 +82,8 @@ mod tests {
             round_trip_max_ms: 0.3,
             resolution_ms: 5.0,
         };
-        let timeout_ms = |peers: &[PeerSilences], stall_ms| timing(peers, stall_ms).map(|it| it.timeout().as_millis());
+        let timeout_ms =
+            |peers: &[PeerSilences], stall_ms| timing(peers, stall_ms).map(|it| it.timeout().as_millis());
         let peers = [("n2", 0.0), ("n3", 900.0), ("n3", 210.0)].map(peer);
         assert_eq!(
             [timeout_ms(&peers, 1.0), timeout_ms(&peers[..1], 1.0), timeout_ms(&peers[..1], 31.0)],

@@ -53,7 +53,11 @@ pub(crate) fn list_ports() -> Result<HostPorts, NetlinkError> {
         ports.push(port);
     }
     exclude_senders(&mut ports);
-    Ok(HostPorts { ports, idle: super::idle::deepest_state(), has_irqbalance: super::managers::is_running("irqbalance") })
+    Ok(HostPorts {
+        ports,
+        idle: super::idle::deepest_state(),
+        has_irqbalance: super::managers::is_running("irqbalance"),
+    })
 }
 
 /// A veth counts as a port, because containers and test beds get their NICs that way.
@@ -74,7 +78,8 @@ fn has_no_user(interfaces: &Interfaces, port: &Interface) -> bool {
     // A virtual function on its host waits for a guest. In that guest it has no `physfn`.
     let is_of_sriov = |directory: &Path| {
         directory.join("device/physfn").exists()
-            || fs::read_to_string(directory.join("device/sriov_numvfs")).is_ok_and(|count| count.trim() != "0")
+            || fs::read_to_string(directory.join("device/sriov_numvfs"))
+                .is_ok_and(|count| count.trim() != "0")
     };
     !is_wireless
         && !directory.as_deref().is_some_and(is_of_sriov)
@@ -87,10 +92,11 @@ fn has_no_user(interfaces: &Interfaces, port: &Interface) -> bool {
 /// groups on to its parent, which counts their users.
 fn has_foreign_child(port: &Interface) -> bool {
     let table: String = fs::read_to_string("/proc/thread-self/net/dev_mcast").unwrap_or_default();
-    let users: Option<u32> = table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<&str>>()[..] {
-        [_, name, users, _, ALL_HOSTS_MAC] if name == port.name => users.parse().ok(),
-        _ => None,
-    });
+    let users: Option<u32> =
+        table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<&str>>()[..] {
+            [_, name, users, _, ALL_HOSTS_MAC] if name == port.name => users.parse().ok(),
+            _ => None,
+        });
     users.is_some_and(|users| users > u32::from(is_up(carrier::fault(&port.name))))
 }
 

@@ -97,7 +97,8 @@ impl InterruptTable {
 
     /// The interrupts of a NIC that serve no other device, and no other port of its card.
     pub(super) fn exclusive_to(&self, interface: &str, ifindex: u32) -> BTreeSet<u32> {
-        let ports = device_directory(interface, ifindex).and_then(|it| fs::read_dir(it.join("device/net")).ok());
+        let ports =
+            device_directory(interface, ifindex).and_then(|it| fs::read_dir(it.join("device/net")).ok());
         if ports.is_some_and(|ports| ports.count() > 1) {
             return BTreeSet::new();
         }
@@ -188,7 +189,10 @@ mod tests {
             Interrupt { number: 31, cpu: 0, quieter_cpu: Some(2), neighbour: "eth0-rx-0".to_owned() };
         assert_eq!(table.busiest(&own, |_| None), Some(crowded));
         assert_eq!(table.busiest(&own, |_| Some(2)).unwrap().quieter_cpu, None);
-        assert_eq!((table.quietest_cpu(&own, &[]), table.busiest(&BTreeSet::new(), |_| None)), (Some(2), None));
+        assert_eq!(
+            (table.quietest_cpu(&own, &[]), table.busiest(&BTreeSet::new(), |_| None)),
+            (Some(2), None)
+        );
     }
 
     #[test]

@@ -10,7 +10,11 @@ use ringbeat_config::Config;
 use super::super::interfaces::Interfaces;
 
 /// The `ports` of this node on one link that have a manager.
-pub(in crate::network) fn managed_ports(config: &Config, link: u8, interfaces: &Interfaces) -> Vec<ManagedPort> {
+pub(in crate::network) fn managed_ports(
+    config: &Config,
+    link: u8,
+    interfaces: &Interfaces,
+) -> Vec<ManagedPort> {
     let ports = config.own().ports().iter().filter(|port| port.link == link);
     let managed = ports.filter_map(|port| {
         let ifindex: u32 = interfaces.all.iter().find(|it| it.name == port.interface)?.ifindex;

@@ -54,7 +54,8 @@ pub(crate) fn reserve_ports(ports: &[&str]) -> Result<(), ReservationError> {
         if ports.is_empty() && before.is_empty() {
             continue;
         }
-        let written = if ports.is_empty() { fs::remove_file(path) } else { write(path, &text(manager, ports)) };
+        let written =
+            if ports.is_empty() { fs::remove_file(path) } else { write(path, &text(manager, ports)) };
         written.map_err(|source| ReservationError::File { path, source })?;
         match manager {
             _ if !is_live => {}
@@ -79,7 +80,9 @@ fn text(manager: PortManager, ports: &[&str]) -> String {
             let devices: Vec<String> = ports.iter().map(|name| format!("{NAME_PREFIX}{name}")).collect();
             format!("{HEAD}[device-ringbeat]\nmatch-device={}\nmanaged=0\n", devices.join(";"))
         }
-        PortManager::Networkd => format!("{HEAD}[Match]\nName={}\n\n[Link]\nUnmanaged=yes\n", ports.join(" ")),
+        PortManager::Networkd => {
+            format!("{HEAD}[Match]\nName={}\n\n[Link]\nUnmanaged=yes\n", ports.join(" "))
+        }
     }
 }
 
@@ -135,8 +138,10 @@ fn take_from_network_manager(name: &str, ifindex: u32) -> Result<(), Reservation
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<String, ReservationError> {
-    let failed =
-        |output: String| ReservationError::Command { command: format!("{program} {}", arguments.join(" ")), output };
+    let failed = |output: String| ReservationError::Command {
+        command: format!("{program} {}", arguments.join(" ")),
+        output,
+    };
     let output = Command::new(program).args(arguments).env("LC_ALL", "C").stdin(Stdio::null()).output();
     let output = output.map_err(|error| failed(error.to_string()))?;
     if !output.status.success() {

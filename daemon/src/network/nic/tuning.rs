@@ -142,7 +142,8 @@ fn record(note: &StateFile, ifindex: u32, former: &FormerSettings) -> std::io::R
 fn tune(note: &StateFile, ifindex: u32, is_live: bool, taken_cpus: &[u32]) {
     let (Some(interface), Ok(mut ethtool)) = (interface_name(ifindex), Ethtool::open()) else { return };
     let driver = NicDriver::of(&interface);
-    let is_moderated: Option<Moderation> = ethtool.moderation(ifindex).filter(|now| !now.is_off(driver.name()));
+    let is_moderated: Option<Moderation> =
+        ethtool.moderation(ifindex).filter(|now| !now.is_off(driver.name()));
     let saves_energy: bool = ethtool.energy_saving(ifindex).is_some_and(|state| state.is_enabled);
     let may_moderate: bool = !is_live || driver.moderates_without_reset();
     let (moderation, ends_saving) = (is_moderated.filter(|_| may_moderate), saves_energy && !is_live);
@@ -174,7 +175,8 @@ fn tune(note: &StateFile, ifindex: u32, is_live: bool, taken_cpus: &[u32]) {
 
     let mut has_failed: bool = false;
     if moderation.is_some()
-        && let Err(error) = moderation::turn_off(&mut EthtoolNic { ethtool: &mut ethtool, ifindex }, driver.name())
+        && let Err(error) =
+            moderation::turn_off(&mut EthtoolNic { ethtool: &mut ethtool, ifindex }, driver.name())
     {
         has_failed = true;
         tracing::warn!(interface, %error, "cannot turn interrupt moderation off");

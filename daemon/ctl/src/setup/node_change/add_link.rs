@@ -90,7 +90,10 @@ pub(crate) fn run(output: Output, options: &AddLinkOptions) -> Result<Exit, Fail
         let notes: String = report.notes.iter().map(|note| format!("note: {}\n", one_line(note))).collect();
         let has_ports: bool = new.iter().any(|link| link.planned.has_ports());
         let reserves: String = if has_ports { format!("will {RESERVATION}\n") } else { String::new() };
-        format!("\n{table}\nwill write ringbeat.toml and reload ringbeatd on {}\n{reserves}{notes}\n", names.join(", "))
+        format!(
+            "\n{table}\nwill write ringbeat.toml and reload ringbeatd on {}\n{reserves}{notes}\n",
+            names.join(", ")
+        )
     });
     if !options.common.check {
         if !options.common.yes {

@@ -60,7 +60,8 @@ struct RotationReport {
 pub(crate) fn run(output: Output, options: &CommonOptions) -> Result<(), Failure> {
     let (mut members, own): (Vec<Member>, usize) = all_files::survey(output, options, |_| true)?;
     let config: Config = members[own].config.clone();
-    if let Some(other) = members.iter().find(|it| it.config.cluster().authkey() != config.cluster().authkey()) {
+    if let Some(other) = members.iter().find(|it| it.config.cluster().authkey() != config.cluster().authkey())
+    {
         let help: &str = "use `ringbeat key add`, `key use` and `key drop` on every node";
         return Err(refusal(format!("{} has its key in another file", other.name), help).into());
     }
@@ -68,15 +69,19 @@ pub(crate) fn run(output: Output, options: &CommonOptions) -> Result<(), Failure
     let mut shells: Vec<&mut NodeShell> = members.iter_mut().map(|member| &mut member.shell).collect();
     let was_begun: bool = RotationPhase::of(&survey(&mut shells)?) != RotationPhase::Idle;
     output.narrate(|_| {
-        let first: &str = if was_begun { "complete the rotation that is in progress" } else { "create a key" };
-        format!("\nwill {first}\nwill make {names} accept the new key, then use it, then drop the former one\n\n")
+        let first: &str =
+            if was_begun { "complete the rotation that is in progress" } else { "create a key" };
+        format!(
+            "\nwill {first}\nwill make {names} accept the new key, then use it, then drop the former one\n\n"
+        )
     });
     if !options.check {
         if !options.yes {
             confirm(output)?;
         }
         rotate(output, &mut shells, &config, options.wait.0).map_err(|mut error| {
-            error.help = "the cluster keeps running; see `ringbeat key status`, and run this command again".to_owned();
+            error.help =
+                "the cluster keeps running; see `ringbeat key status`, and run this command again".to_owned();
             error
         })?;
     }
@@ -92,7 +97,11 @@ pub(crate) fn run(output: Output, options: &CommonOptions) -> Result<(), Failure
 }
 
 /// Replaces the key after the removal of a node that cannot be reached. That node may also have the key of a rotation in progress.
-pub(super) fn replace_key(output: Output, shells: &mut [&mut NodeShell], config: &Config) -> Result<(), SetupError> {
+pub(super) fn replace_key(
+    output: Output,
+    shells: &mut [&mut NodeShell],
+    config: &Config,
+) -> Result<(), SetupError> {
     let mut replace = || {
         if RotationPhase::of(&survey(shells)?) != RotationPhase::Idle {
             rotate(output, shells, config, STEP_RETRY_TIME)?;
@@ -100,7 +109,8 @@ pub(super) fn replace_key(output: Output, shells: &mut [&mut NodeShell], config:
         rotate(output, shells, config, STEP_RETRY_TIME)
     };
     replace().map_err(|mut error: SetupError| {
-        error.help = "the node is removed, but may still have a valid key; run `ringbeat key rotate`".to_owned();
+        error.help =
+            "the node is removed, but may still have a valid key; run `ringbeat key rotate`".to_owned();
         error
     })
 }
@@ -110,7 +120,12 @@ fn survey(shells: &mut [&mut NodeShell]) -> Result<Vec<KeysReport>, SetupError> 
 }
 
 /// Completes the rotation in progress, or makes a whole one.
-fn rotate(output: Output, shells: &mut [&mut NodeShell], config: &Config, timeout: Duration) -> Result<(), SetupError> {
+fn rotate(
+    output: Output,
+    shells: &mut [&mut NodeShell],
+    config: &Config,
+    timeout: Duration,
+) -> Result<(), SetupError> {
     let in_use: String = config.cluster().authkey().display().to_string();
     let key: Option<Vec<u8>> = match RotationPhase::of(&survey(shells)?) {
         RotationPhase::Idle => Some(new_key(shells[0], &in_use)?),

@@ -136,12 +136,12 @@ impl Member {
 /// Refuses a daemon that runs from another file than the one that these commands edit.
 pub(super) fn check_default_file(shell: &NodeShell, pending: &ReloadReport) -> Result<(), SetupError> {
     let target = &shell.target;
-        if pending.file != CONFIG_PATH {
-            let message = format!("{target}: ringbeatd runs from {}, not from {CONFIG_PATH}", pending.file);
-            let help = "edit that file on all nodes and run `ringbeat reload` on each; for a corosync.conf without a \
+    if pending.file != CONFIG_PATH {
+        let message = format!("{target}: ringbeatd runs from {}, not from {CONFIG_PATH}", pending.file);
+        let help = "edit that file on all nodes and run `ringbeat reload` on each; for a corosync.conf without a \
                         node list, use `ringbeat cluster add` and `remove`";
-            return Err(SetupError::new(ErrorKind::Refused, message, help));
-        }
+        return Err(SetupError::new(ErrorKind::Refused, message, help));
+    }
     Ok(())
 }
 

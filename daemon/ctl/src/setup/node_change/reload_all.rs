@@ -137,7 +137,8 @@ fn file_for(member: &Member, text: &str, version: u64) -> Result<(String, Config
 /// Sets the version. `cluster.node` names the member if either file has that key, because its host name may be another.
 fn personalized(text: &str, members_text: &str, name: &str, version: u64) -> Result<String, String> {
     let parse = |text: &str| text.parse::<DocumentMut>().map_err(|error| error.message().to_owned());
-    let names_node = |file: &DocumentMut| file.get("cluster").and_then(|cluster| cluster.get("node")).is_some();
+    let names_node =
+        |file: &DocumentMut| file.get("cluster").and_then(|cluster| cluster.get("node")).is_some();
     let mut file: DocumentMut = parse(text)?;
     let has_name: bool = names_node(&file) || names_node(&parse(members_text)?);
     let cluster = file.get_mut("cluster").and_then(Item::as_table_like_mut).ok_or("it has no [cluster]")?;
@@ -160,12 +161,18 @@ fn check_interfaces(members: &mut [Member], own: usize, next: &Config) -> Result
         running[position].iter().find(|link| link.id == id).map(|link| link.interface.as_str())
     };
     for link in next.links() {
-        let Some(name) = link.interface().filter(|name| interface_of(own, link.id()) == Some(name)) else { continue };
+        let Some(name) = link.interface().filter(|name| interface_of(own, link.id()) == Some(name)) else {
+            continue;
+        };
         for (position, member) in members.iter().enumerate() {
             let is_new: bool = member.config.links().iter().all(|known| known.interface() != Some(name));
             if let Some(other) = interface_of(position, link.id()).filter(|other| is_new && *other != name) {
                 return Err(refusal(
-                    format!("link {} is on {name} in this file, and on {other} on {}; nothing was changed", link.id(), member.name),
+                    format!(
+                        "link {} is on {name} in this file, and on {other} on {}; nothing was changed",
+                        link.id(),
+                        member.name
+                    ),
                     "take `interface` out of that [[link]]; each node then finds the interface by its address",
                 ));
             }
@@ -175,7 +182,11 @@ fn check_interfaces(members: &mut [Member], own: usize, next: &Config) -> Result
 }
 
 /// What each daemon would take up. This node's file has no earlier text to compare with, so it is listed only if it is alone.
-fn changes(members: &mut [Member], own: usize, edits: &[(String, Config)]) -> Result<Vec<NodeChanges>, SetupError> {
+fn changes(
+    members: &mut [Member],
+    own: usize,
+    edits: &[(String, Config)],
+) -> Result<Vec<NodeChanges>, SetupError> {
     let is_alone: bool = members.len() == 1;
     let mut groups: Vec<NodeChanges> = Vec::new();
     for (position, (member, (_, next))) in members.iter_mut().zip(edits).enumerate() {
@@ -185,13 +196,17 @@ fn changes(members: &mut [Member], own: usize, edits: &[(String, Config)]) -> Re
         let pending: ReloadReport = query(&mut member.shell, "reload --check")?.unwrap_or_default();
         if let Some(change) = pending.applied.first().filter(|_| differs(member, next)) {
             return Err(refusal(
-                format!("{}: {} has been edited there too, and that edit would be lost", member.name, change.key),
+                format!(
+                    "{}: {} has been edited there too, and that edit would be lost",
+                    member.name, change.key
+                ),
                 "make all edits on one node; undo that one, or copy the whole file there",
             ));
         }
         let edited = member.config.changes_to(next).into_iter();
         let edited = edited.map(|KeyChange { key, before, after }| ChangedKey { key, before, after });
-        let keys: Vec<ChangedKey> = pending.applied.into_iter().chain(pending.needs_restart).chain(edited).collect();
+        let keys: Vec<ChangedKey> =
+            pending.applied.into_iter().chain(pending.needs_restart).chain(edited).collect();
         match groups.iter_mut().find(|group| group.keys == keys) {
             Some(group) => group.nodes.push(member.name.clone()),
             None if keys.is_empty() => {}
@@ -256,7 +271,8 @@ fn wait(members: &mut [Member], config: &Config, options: &CommonOptions) -> Res
     if is_done {
         return Ok(());
     }
-    let message: String = format!("all nodes have the file, and it is not in force after {} s", options.wait.0.as_secs());
+    let message: String =
+        format!("all nodes have the file, and it is not in force after {} s", options.wait.0.as_secs());
     let help: &str = "see `ringbeat quorum`; to go back, undo the edit and repeat this command";
     Err(SetupError::new(ErrorKind::NoQuorum, message, help).quoting(&problems))
 }

@@ -331,7 +331,8 @@ fn latency_settings(node: &NodeSurvey, nic: &PortFacts) -> Vec<Finding> {
     if let Some(moderation) = nic.moderation.filter(|moderation| !moderation.is_off(&nic.driver)) {
         // Some drivers refuse or ignore the delay in the request that ends the adaptive mode.
         let is_adaptive: bool = moderation.is_adaptive == Some(true);
-        let first: String = if is_adaptive { format!("ethtool -C {word} adaptive-rx off && ") } else { String::new() };
+        let first: String =
+            if is_adaptive { format!("ethtool -C {word} adaptive-rx off && ") } else { String::new() };
         let least: u32 = u32::from(nic.driver == "tg3");
         let found: String =
             format!("{place} holds received frames back ({})", super::report::moderation_text(moderation));
@@ -363,8 +364,10 @@ fn irqbalance(node: &NodeSurvey) -> Option<Finding> {
     let names: Vec<&str> = nics.filter(|nic| nic.interrupt.is_some()).map(|nic| nic.name.as_str()).collect();
     (node.host.has_irqbalance && !names.is_empty()).then(|| {
         let names: String = names.join(", ");
-        let found: String =
-            format!("irqbalance runs on {}, and moves the interrupts of {names} unless they are banned there", node.name);
+        let found: String = format!(
+            "irqbalance runs on {}, and moves the interrupts of {names} unless they are banned there",
+            node.name
+        );
         Finding::good("interrupt", found)
     })
 }
@@ -412,7 +415,7 @@ mod tests {
                     name: port.1.clone(),
                     has_carrier: true,
                     hears,
- ..ProbedPort::default()
+                    ..ProbedPort::default()
                 });
             }
         }
@@ -461,7 +464,7 @@ mod tests {
         nodes[1].host = HostPorts {
             ports: vec![slow, shared],
             idle: Some(IdleState { name: "C6".to_owned(), exit_us: 133 }),
-has_irqbalance: true,
+            has_irqbalance: true,
         };
         nodes[1].links[1].datapath.is_shared = true;
         let wanted = [
@@ -469,7 +472,7 @@ has_irqbalance: true,
             "`ethtool -C a adaptive-rx off && ethtool -C a rx-usecs 0` on n2",
             "`ethtool --set-eee a eee off`",
             "`echo 2 >/proc/irq/31/smp_affinity_list`",
-"irqbalance runs on n2",
+            "irqbalance runs on n2",
             "`cpupower idle-set -D 11`",
         ];
         let found = lines(&nodes);

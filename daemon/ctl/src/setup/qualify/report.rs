@@ -93,10 +93,14 @@ impl QualifyReport {
             ));
         }
         // A witness holds nothing, so its machine is no reason for a longer timeout.
-        let is_witness = |node: &NodeSurvey| config.nodes().iter().any(|it| it.name() == node.name && it.witness());
-        let has_guests: bool =
-            nodes.iter().any(|node| !is_witness(node) && node.measured.as_ref().is_some_and(|it| it.has_guests));
-        let advise = |timing: Timing| TimeoutAdvice::new(timing, has_guests, nodes.iter().flat_map(|node| &node.links));
+        let is_witness =
+            |node: &NodeSurvey| config.nodes().iter().any(|it| it.name() == node.name && it.witness());
+        let has_guests: bool = nodes
+            .iter()
+            .any(|node| !is_witness(node) && node.measured.as_ref().is_some_and(|it| it.has_guests));
+        let advise = |timing: Timing| {
+            TimeoutAdvice::new(timing, has_guests, nodes.iter().flat_map(|node| &node.links))
+        };
         Self {
             advised_timeout: supported.and_then(Timing::step_above).map(advise),
             cluster: config.cluster().name().to_owned(),

@@ -116,7 +116,8 @@ impl Measurement {
 
     /// The shortest timeout that fits a link of this node, in ms.
     pub(super) fn timeout_ms(&self, link: u8) -> Option<f64> {
-        let fits = |timing: &Timing| self.fits(link, timing.timeout_ms(), f64::from(timing.interval_us) / 1000.0);
+        let fits =
+            |timing: &Timing| self.fits(link, timing.timeout_ms(), f64::from(timing.interval_us) / 1000.0);
         Timing::steps().find(fits).map(Timing::timeout_ms)
     }
 }
@@ -185,13 +186,15 @@ mod tests {
             timeout_ms,
             silence_max_ms: silence_ms.unwrap_or(0.0),
             probes_answered: silence_ms.map_or(0, |_| 9),
-            objection: silence_ms.is_none_or(|ms| !timeout_advice::leaves_margin(ms, timeout_ms)).then(String::new),
+            objection: silence_ms
+                .is_none_or(|ms| !timeout_advice::leaves_margin(ms, timeout_ms))
+                .then(String::new),
             ..ProfileMeasurement::default()
         };
         let profiles = [(1.0, None), (5.0, None), (20.0, lan_ms), (500.0, Some(wan_ms))].map(profile).into();
         Measurement {
             stall_max_ms: 0.0,
-has_guests: false,
+            has_guests: false,
             links: vec![LinkMeasurement { link: 0, profiles, timeouts: Vec::new() }],
         }
     }

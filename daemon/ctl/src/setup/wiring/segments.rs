@@ -200,7 +200,7 @@ mod tests {
                     name: port.1.clone(),
                     has_carrier: true,
                     hears,
- ..ProbedPort::default()
+                    ..ProbedPort::default()
                 });
             }
         }
@@ -230,7 +230,12 @@ mod tests {
         for first in 0..2 {
             let end = |node: u8| {
                 let hears = vec![(1 - node, "a".to_owned())];
-                vec![ProbedPort { name: "a".to_owned(), has_carrier: node == first, hears, ..ProbedPort::default() }]
+                vec![ProbedPort {
+                    name: "a".to_owned(),
+                    has_carrier: node == first,
+                    hears,
+                    ..ProbedPort::default()
+                }]
             };
             let found = Cabling::new(&["n0", "n1"], &[end(0), end(1)]);
             assert!(found.links.len() == 1 && found.notes.is_empty(), "{found:?}");
@@ -263,7 +268,12 @@ mod tests {
     fn ports_without_a_carrier_and_networks_with_other_hosts_are_named() {
         let ports = |node: u8| {
             let hears = vec![(1 - node, "a".to_owned())];
-            let shared = ProbedPort { name: "a".to_owned(), hears, hears_other_hosts: node == 1, ..ProbedPort::default() };
+            let shared = ProbedPort {
+                name: "a".to_owned(),
+                hears,
+                hears_other_hosts: node == 1,
+                ..ProbedPort::default()
+            };
             vec![shared, ProbedPort { name: "b".to_owned(), ..ProbedPort::default() }]
         };
         let Cabling { links, notes } = Cabling::new(&["n0", "n1"], &[ports(0), ports(1)]);
