@@ -11,7 +11,7 @@ use ringbeat_control::{TestTarget, TestTargetReport};
 use serde::Serialize;
 
 use super::session::{self, Selection, Skipped, TestPlan};
-use super::{LiveFigures, to_ms};
+use super::{LiveFigures, refusal, to_ms};
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -105,6 +105,12 @@ struct ProfileResult {
 }
 
 pub(crate) fn run(cluster: &Cluster<'_>, options: &TuneOptions) -> Result<Exit, Failure> {
+    if options.duration.0 < WATCH_MIN {
+        return Err(refusal(
+            "the duration is too short to watch a peer for a second",
+            "give --duration 1s or more",
+        ));
+    }
     let mut plan = TestPlan::new(cluster, &options.selection)?;
     plan.begin_after_own_id();
     let is_interrupted = catch_interrupts()?;
