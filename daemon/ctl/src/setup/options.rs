@@ -45,7 +45,7 @@ pub(crate) enum ClusterVerb {
     /// Run it on a member. Uses ssh to edit ringbeat.toml and reload all nodes. Resources keep running. Safe to repeat after a
     /// failure. `ringbeat tune` finds a timeout that fits.
     Timeout(super::node_change::timeout::TimeoutOptions),
-    /// Check the links' cables and NICs, and measure their shortest timeout.
+    /// Check the cables and NICs, and measure the shortest timeout.
     ///
     /// Acts on all nodes through ssh. Changes no setting, and moves no resource. Exits with 5 if a finding is bad, such as a
     /// crossed cable or a timeout that is too short.
@@ -55,16 +55,16 @@ pub(crate) enum ClusterVerb {
     /// Ringbeat runs its heartbeats and checks, and touches no address, service or fence device. Without a file, shows where the
     /// resources run, whether Ringbeat agrees, and each failover that it would have made. Exits with 5 if it disagrees or is not ready.
     Trial(crate::trial::TrialOptions),
-    /// End a trial by taking over from keepalived or Pacemaker, or go back.
+    /// Take over from keepalived or Pacemaker after a trial, or undo.
     ///
     /// Acts on all nodes through ssh. Resources keep running where they are. If a step fails, the engine that had them keeps them.
     Takeover(super::takeover::TakeoverOptions),
-    /// Move each resource to each other node and back (interrupts the service).
+    /// Move each resource to each node and back (interrupts service).
     ///
     /// Reports each outage, or the step that failed. The cluster moves the resources back even if the command is killed.
     /// Exits with 5 if a step has failed, or none was possible.
     Drill(crate::drill::DrillOptions),
-    /// Resume service on the remaining nodes after the majority was lost.
+    /// Resume service on the nodes that are left without a majority.
     ///
     /// Declares all absent nodes off. If one of them still runs, resources run twice and data can be lost. Run it on
     /// one node only. Configuration changes that only the absent nodes stored are discarded.
@@ -82,7 +82,7 @@ pub(crate) enum ClusterVerb {
     ///
     /// `cluster confirm`, `cluster add` and `cluster remove` change that list. For any other cluster, see `ringbeat node`.
     Nodes,
-    /// Confirm that the nodes found are the whole cluster, to give it quorum.
+    /// Confirm that the nodes found are the whole cluster.
     ///
     /// For a corosync.conf that lists no nodes. Run it once, on one node, when all nodes are running. All daemons then
     /// restart with the confirmed list. Confirming both sides of a network partition makes two clusters.
