@@ -30,7 +30,7 @@ pub(super) const TESTS: &[Test] = &[
 struct Manager {
     name: &'static str,
     command: &'static str,
-    /// Makes it manage hb1 and no other interface, with files of the node's own.
+    /// Makes it manage hb1 and none of the lab's other interfaces, with files of the node's own.
     prepare: &'static str,
     /// What it forgets at a boot.
     runtime: &'static str,
@@ -56,7 +56,9 @@ const NETWORKD: Manager = Manager {
     command: "/lib/systemd/systemd-networkd",
     prepare: "mkdir -p /etc/systemd/network; mount -t tmpfs -o mode=755 none /etc/systemd/network
         printf '[Match]\\nName=hb1\\n[Network]\\nDHCP=yes\\n' >/etc/systemd/network/20-wired.network
-        chmod 644 /etc/systemd/network/20-wired.network",
+        ip link add lan0 type veth peer name lan1; ip link set lan1 up
+        printf '[Match]\nName=lan0\n[Network]\nAddress=192.0.2.1/24\nIPv6AcceptRA=no\n' >/etc/systemd/network/10-lan.network
+        chmod 644 /etc/systemd/network/*",
     runtime: "/run/systemd/netif/links/*",
     is_unmanaged: "grep -qx ADMIN_STATE=unmanaged /run/systemd/netif/links/$(cat /sys/class/net/hb1/ifindex)",
     wait_online: "/lib/systemd/systemd-networkd-wait-online --timeout 10",

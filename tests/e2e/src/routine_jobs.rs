@@ -8,7 +8,7 @@ use ringbeat_lab::Lab;
 use crate::{
     ALL, Ctx, Test,
     support::{
-        commands::ringbeat,
+        commands::{output, ringbeat},
         expect::{client, link, status},
         floating_ip::LONG,
         holder_watch::Serving,
@@ -60,7 +60,7 @@ fn reload_all(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("another node's edit is not lost, and the nodes do not change");
     let good = files(lab)?.remove(0);
-    configure(&n2, |text| text.replace("[cluster]", "[cluster]\ndaemon_stall_ms = 7000"))?;
+    configure(&n2, |text| text.replace("daemon_stall_ms = 5000", "daemon_stall_ms = 7000"))?;
     remote(lab, RELOAD, 1, "that edit would be lost")?;
     configure(&n2, |_| good.clone())?;
     configure(&n1, |text| text.replace("name = \"n3\"", "name = \"n4\""))?;
@@ -71,6 +71,14 @@ fn reload_all(ctx: &mut Ctx) -> Result<()> {
     interrupt(lab, RELOAD, "Reloading n2")?;
     remote(lab, RELOAD, 0, "Version 4 is in force")?;
     all_run(lab, 4)?;
+    serving.is_undisturbed()?;
+    // A restarted daemon has none of the events that `is_undisturbed` reads.
+    let service = || {
+        lab.nodes()
+            .map(|node| output(&node, "pgrep -fx '/bin/sleep 1000' || true"))
+            .collect::<Result<String>>()
+    };
+    let process = service()?;
 
     ctx.step("a link is removed and the metrics are turned on, with an interruption between two restarts");
     serving.settings.links = vec![0];
@@ -84,7 +92,8 @@ fn reload_all(ctx: &mut Ctx) -> Result<()> {
         ensure!(link(&node, 1).is_err(), "{} still has link 1", node.name());
         node.in_network(|| TcpStream::connect("127.0.0.1:9664"))??;
     }
-    serving.is_undisturbed()?;
+    ensure!(!process.trim().is_empty() && service()? == process, "the service was restarted");
+    serving.watch.no_silence_above(20)?;
     serving.judge()
 }
 
