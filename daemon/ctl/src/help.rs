@@ -24,12 +24,12 @@ const GROUPS: [CommandGroup; 4] = [
 ];
 
 const CLUSTER_GROUPS: [CommandGroup; 6] = [
-    ("Create, start and stop", &["setup", "start", "stop", "destroy"]),
-    ("Change nodes and links", &["add-node", "remove-node", "replace-node", "add-link", "timeout"]),
-    ("Test", &["qualify", "drill"]),
-    ("Migrate from keepalived or Pacemaker", &["trial", "takeover"]),
-    ("Repair", &["recover"]),
-    ("Only for a corosync.conf without a node list", &["nodes", "confirm"]),
+    ("Setup, start and stop commands", &["setup", "start", "stop", "destroy"]),
+    ("Node and link commands", &["add-node", "remove-node", "replace-node", "add-link", "timeout"]),
+    ("Test commands", &["qualify", "drill"]),
+    ("Migration commands", &["trial", "takeover"]),
+    ("Repair commands", &["recover"]),
+    ("Corosync discovery commands", &["nodes", "confirm"]),
 ];
 
 /// Examples for the common tasks whose description has none. Each is for the longest command that it begins with.
