@@ -124,6 +124,12 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         || names.len() > 1 && changes.emptied & hosts != 0
         || changes.shifts_load
             && (is_loose || desired.cluster.placement_strategy != PlacementStrategy::Default);
+    // A new view can cancel the migration off a node that is being emptied. Its target is then cleaned up, where nothing runs.
+    let cleans_target: bool = changes.emptied & hosts != 0
+        && desired
+            .resources
+            .iter()
+            .any(|it| it.name == name && super::held::present_on(world, it) >> slot & 1 == 0);
     // The loss of these nodes may move it.
     let is_moved_by = |nodes: u64| nodes != 0 && is_loose || names.len() > 1 && nodes & hosts != 0;
     let ports = &world.facts.ports;
@@ -131,6 +137,7 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let follows_clients = (has_address || is_loose)
         && if act.fence == Fence::Lease { ports.was_any_worse } else { ports.was_any_worse_for_long };
     let is_needed = is_commanded
+        || cleans_target
         || follows_clients
         || is_loose && clients::is_checking(world) && world.reaches_clients(slot)
         || prefers_other && clients::has_started_in_outage(world)
