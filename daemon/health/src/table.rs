@@ -235,7 +235,7 @@ crate::kind::fault_table! {
     PortManaged = "port_managed", Warning, Host, "links";
         "link {link}: {detail} manages {subject}, and can remove its address",
         "NetworkManager or systemd-networkd also configures a [port of the daemon](../reference/nics.md#network-managers).",
-        "run `ringbeatd --reserve-ports` on that node; each of its ports may go down for a few seconds, in turn";
+        "run `ringbeatd --reserve-ports` on that node; each of its ports may go down in turn, so with one link stop its daemon first";
     LinkUnbound = "link_unbound" as "daemon_warning", Warning, Host, "links", after 1;
         "link {link}: {detail}",
         "A link's interface or address is missing, or a node's host name does not resolve.",
