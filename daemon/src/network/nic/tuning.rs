@@ -209,7 +209,8 @@ fn restore(note: &StateFile, ifindex: u32, usage: NicUse) -> bool {
     }
     let mut is_restored: bool = true;
     let may_moderate: bool = !is_live || NicDriver::of(&interface).moderates_without_reset();
-    if let Some(wanted) = former.moderation.take_if(|_| may_moderate)
+    if may_moderate
+        && let Some(wanted) = former.moderation.take()
         && let Err(error) = moderation::set(&mut EthtoolNic { ethtool: &mut ethtool, ifindex }, wanted)
     {
         (former.moderation, is_restored) = (Some(wanted), false);

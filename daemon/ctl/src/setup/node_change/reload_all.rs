@@ -194,7 +194,9 @@ fn changes(
             continue;
         }
         let pending: ReloadReport = query(&mut member.shell, "reload --check")?.unwrap_or_default();
-        if let Some(change) = pending.applied.first().filter(|_| differs(member, next)) {
+        if differs(member, next)
+            && let Some(change) = pending.applied.first()
+        {
             return Err(refusal(
                 format!(
                     "{}: {} has been edited there too, and that edit would be lost",
