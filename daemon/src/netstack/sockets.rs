@@ -122,39 +122,40 @@ impl LinkSockets {
             prioritize(&socket, bound.ip());
             Ok(socket)
         };
-        let bind = |bound: SocketAddr, shares: bool| -> Result<Socket, SocketError> {
+        // Daemons of several clusters may use one port, each on its own address. On one address they would take each other's
+        // frames. So all sockets end up with SO_REUSEPORT, but only the wildcard sockets with SO_REUSEADDR: the first socket on
+        // an address, which is bound with SO_REUSEADDR alone, then conflicts with nothing but a socket on that address.
+        let bind = |bound: SocketAddr, is_first: bool| -> Result<Socket, SocketError> {
             let socket = make(bound).map_err(fail("cannot create a socket", ""))?;
             let bind = |socket: &Socket| {
-                socket.set_reuse_address(shares)?;
-                socket.set_reuse_port(bound == own)?;
+                socket.set_reuse_address(is_first)?;
+                socket.set_reuse_port(!is_first)?;
                 socket.bind(&SockAddr::from(bound))?;
-                socket.set_reuse_address(true)
+                socket.set_reuse_port(true)?;
+                socket.set_reuse_address(bound.ip().is_unspecified())
             };
             bind(&socket).map_err(fail(
                 "cannot bind",
                 ". Check that the address is on the interface and that no other program uses the port. Each \
-                 cluster on an interface needs its own port",
+                 cluster on an interface needs its own address or its own port",
             ))?;
             Ok(socket)
         };
-        // The first shares with nobody: a daemon of another cluster would take frames away from this one, and drop them.
         let everyone = match before {
             Some(it) if (it.ifindex, it.port, it.broadcast.is_ipv4()) == (ifindex, port, own.is_ipv4()) => {
                 it.everyone.try_clone().map_err(fail("cannot duplicate a socket", ""))?
             }
-            _ => {
-                // A socket without an interface overlaps with the link's previous one.
-                let overlaps = before.is_some_and(|it| it.port == port && (it.ifindex == 0 || ifindex == 0));
-                bind(scoped(unspecified(own.ip()), port, 0), overlaps)?
-            }
+            _ => bind(scoped(unspecified(own.ip()), port, 0), false)?,
         };
         // The steering goes by the order of binding, so a second pair must not join the first.
-        let [first, second] =
-            match before.filter(|it| (it.ifindex, it.port, it.address) == (ifindex, port, own.ip())) {
-                Some(it) => [&it.own, &it.routine]
-                    .map(|it| it.try_clone().map_err(fail("cannot duplicate a socket", ""))),
-                None => [bind(own, true), bind(own, true)],
-            };
+        let [first, second] = match before.filter(|it| (it.port, it.address) == (port, own.ip())) {
+            Some(it) if it.ifindex == ifindex => {
+                [&it.own, &it.routine].map(|it| it.try_clone().map_err(fail("cannot duplicate a socket", "")))
+            }
+            // A socket without an interface overlaps with the link's previous one.
+            Some(it) if it.ifindex == 0 || ifindex == 0 => [bind(own, false), bind(own, false)],
+            _ => [bind(own, true), bind(own, false)],
+        };
         let sockets = Self {
             own: first?,
             routine: second?,
