@@ -130,6 +130,10 @@ crate::kind::fault_table! {
         "restart ringbeatd to apply these changes of the node configuration: {detail}",
         "A reload has found changes of `ringbeat.toml` that need a restart.",
         "run `systemctl restart ringbeatd` there";
+    StartRefused = "start_refused", Warning, Host, "daemon", after 3;
+        "ringbeatd would not start again: {detail}",
+        "The host name, `ringbeat.toml` or the key has changed under the running daemon, and its next start would fail.",
+        "undo the change; to keep a new host name, run `ringbeat cluster replace-node OLD NEW` on another node";
     RealtimeIncomplete = "realtime_incomplete" as "daemon_warning", Warning, Host, "daemon";
         "real-time setup is incomplete: {detail}",
         "The daemon lacks [real-time scheduling or locked memory](../reference/files.md#scheduling), so load can delay its heartbeats.",

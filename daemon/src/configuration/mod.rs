@@ -6,3 +6,4 @@ pub(crate) mod guest;
 pub mod keys;
 pub mod reload;
 pub(crate) mod source;
+pub(crate) mod start_watch;

@@ -1,7 +1,7 @@
 //! The node configuration's file, which is ringbeat.toml or a corosync.conf. The contents tell which.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ringbeat_config::{AuthKey, Config, ConfigError, KeySet, LoggingConfig};
 use ringbeat_import::corosync::{CorosyncConf, LoadedConf, LocalHost};
@@ -54,6 +54,18 @@ pub(crate) fn read_again(path: &Path) -> Result<(Config, KeySet, String), Refusa
         None => conf.keys().map_err(refuse_import)?,
     };
     Ok((config, keys, text))
+}
+
+/// The state directory. For a corosync.conf it is known without reading any state.
+pub(crate) fn state_directory(path: &Path) -> Result<PathBuf, Refusal> {
+    match corosync_conf(path)? {
+        Some(conf) => Ok(conf.state().to_owned()),
+        None => Ok(Config::load(path, hostname().as_deref())
+            .map_err(|error| refuse(&error))?
+            .cluster()
+            .state()
+            .to_owned()),
+    }
 }
 
 /// The file as TOML text, if it can be read.

@@ -209,8 +209,8 @@ const fn standing(standing: Standing) -> (StoreState, Option<&'static str>) {
              newest one that is left; `ringbeat mon` names it."
         }
         Standing::Short(Short::Strangers) => {
-            "Some nodes have the configuration store of another cluster; `ringbeat mon` names them. Stop \
-             ringbeatd there, rename state.redb to state.redb.former, and start it."
+            "Some nodes have the configuration store of another cluster; `ringbeat mon` names them. Run \
+             `ringbeat cluster reset-store NODE` for each."
         }
         Standing::Short(Short::Late) => {
             "A node's configuration store is from a later view than the current one. This resolves \

@@ -58,7 +58,7 @@ fn changed(machine: &Discovery, next: NodeList, quorum: Option<&QuorumReport>) -
         return Ok(next);
     }
     Err("the nodes that stay must have a majority of the votes before and after a change; finish the previous change \
-         first, or stop ringbeatd on all nodes, move nodes.toml and electorate out of each state directory, and confirm \
+         first, or stop ringbeatd on all nodes, run `ringbeatd --reset voters` on each, and confirm \
          the nodes again. If corosync.conf has expected_votes or two_node, first make it fit the new nodes"
         .to_owned())
 }

@@ -65,7 +65,7 @@ pub enum ElectorateError {
     /// The file holds something else.
     #[error(
         "{path} is damaged: expected one set of nodes and votes per line, found {found:?}; restore it, or \
-         stop ringbeatd on all nodes and remove the file on every node"
+         stop ringbeatd on all nodes and run `ringbeatd --reset voters` on each"
     )]
     Spoiled {
         /// Which.
@@ -77,13 +77,11 @@ pub enum ElectorateError {
     #[error(
         "too many nodes or votes changed at once: the removed nodes {nodes} had a quorum of the previous \
          configuration, and could form a second cluster; change fewer nodes at a time, or stop ringbeatd on \
-         all nodes, including the removed ones, and remove {path} on every node"
+         all nodes, including the removed ones, and run `ringbeatd --reset voters` on each"
     )]
     Stranded {
         /// Their ids, in words.
         nodes: String,
-        /// The file.
-        path: PathBuf,
     },
     /// One change has begun, and the file has another.
     #[error(
@@ -101,8 +99,8 @@ pub enum ElectorateError {
     /// An older build left no copy of it.
     #[error(
         "nodes, votes or quorum options changed, but {path} does not record the previous configuration; \
-         start this node once with the previous file, or stop ringbeatd on all nodes and remove {path} on \
-         every node"
+         start this node once with the previous file, or stop ringbeatd on all nodes and run \
+         `ringbeatd --reset voters` on each"
     )]
     Unknown {
         /// The file.
@@ -111,7 +109,7 @@ pub enum ElectorateError {
     /// The copy is of something else.
     #[error(
         "{path} is damaged: its saved configuration does not match its recorded votes; restore it, or stop \
-         ringbeatd on all nodes and remove it on every node"
+         ringbeatd on all nodes and run `ringbeatd --reset voters` on each"
     )]
     Torn {
         /// The file.
@@ -129,7 +127,7 @@ pub enum ElectorateError {
     #[error(
         "nodes or votes were changed {ELECTORATES_KEPT} times, and no change was completed by all nodes; go \
          back to a set listed in {path} until `ringbeat status` shows quorum, or stop ringbeatd on all \
-         nodes and remove the file on every node"
+         nodes and run `ringbeatd --reset voters` on each"
     )]
     TooMany {
         /// The file.
@@ -405,7 +403,7 @@ fn refusal(error: Unsafe, path: &Path) -> ElectorateError {
         Unsafe::Stranded(slots) => {
             let ids: Vec<_> = slots.iter().map(|slot| (u32::from(*slot) + 1).to_string()).collect();
             let word = if ids.len() == 1 { "node" } else { "nodes" };
-            ElectorateError::Stranded { nodes: format!("{word} {}", ids.join(", ")), path: path.to_owned() }
+            ElectorateError::Stranded { nodes: format!("{word} {}", ids.join(", ")) }
         }
         Unsafe::TooMany => ElectorateError::TooMany { path: path.to_owned() },
         Unsafe::Lasting => ElectorateError::Lasting,

@@ -20,7 +20,7 @@ use crate::sys::host::hostname;
 const FILE: &str = "cluster";
 const UUID: &str = "totem.cluster_uuid";
 /// The files that belong to one cluster. Those that identify it move last, so an interrupted move is repeated.
-const CLUSTER_FILES: [&str; 11] = [
+pub(super) const CLUSTER_FILES: [&str; 11] = [
     "state.redb",
     "former-keepalived.stage",
     "former-pacemaker.stage",
@@ -110,8 +110,8 @@ impl<'a> ClusterIdentity<'a> {
     /// Moves the state of another cluster into a new directory, and says so. The caller holds the lock of the state directory.
     pub(crate) fn set_former_aside(&self) -> Result<Option<String>, Refusal> {
         let Some(name) = self.former() else { return Ok(None) };
-        let folder = self.state.join(format!("former-{name}-{}", wall_ns() / 1_000_000));
-        move_files(self.state, &folder).map_err(|error| {
+        let folder: PathBuf = former_directory(self.state, &name);
+        set_all_aside(self.state, &folder).map_err(|error| {
             let text = format!(
                 "cannot move the state of the former cluster {name} to {}: {error}",
                 folder.display()
@@ -128,16 +128,29 @@ impl<'a> ClusterIdentity<'a> {
     }
 }
 
-fn move_files(state: &Path, folder: &Path) -> io::Result<()> {
-    let allow_missing = |result: io::Result<()>| match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    };
+/// A new name for a directory with files that are set aside.
+pub(super) fn former_directory(state: &Path, name: &str) -> PathBuf {
+    state.join(format!("former-{name}-{}", wall_ns() / 1_000_000))
+}
+
+pub(super) fn set_all_aside(state: &Path, folder: &Path) -> io::Result<()> {
     fs::create_dir(folder)?;
     // The store needs its epochs. They stay here too, because leases of the former cluster may not have expired.
     allow_missing(fs::copy(state.join("views"), folder.join("views")).map(drop))?;
-    for name in CLUSTER_FILES {
-        allow_missing(fs::rename(state.join(name), folder.join(name)))?;
+    move_files(&CLUSTER_FILES, state, folder)
+}
+
+/// Moves those of the files that exist, durably.
+pub(super) fn move_files(names: &[&str], from: &Path, to: &Path) -> io::Result<()> {
+    for name in names {
+        allow_missing(fs::rename(from.join(name), to.join(name)))?;
     }
-    [folder, state].into_iter().try_for_each(|it| File::open(it)?.sync_all())
+    [to, from].into_iter().try_for_each(|it| File::open(it)?.sync_all())
+}
+
+fn allow_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }

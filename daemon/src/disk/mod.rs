@@ -5,4 +5,5 @@ pub(crate) mod identity;
 pub mod incarnation;
 pub mod persist;
 pub mod reserve;
+pub(crate) mod reset;
 pub mod standing;

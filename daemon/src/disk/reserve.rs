@@ -20,6 +20,7 @@ use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, RecvTimeoutError, Sender, Wake, mailbox};
 use thiserror::Error;
 
+use crate::configuration::start_watch::StartWatch;
 use crate::disk::persist::{BOOT_ID, SpaceWatch, StateFile};
 
 /// Between two tries of a disk that refuses.
@@ -67,6 +68,7 @@ enum Wish {
     Lease(u64),
     File { path: PathBuf, text: String },
     Watch(SpaceWatch),
+    WatchStart(StartWatch),
 }
 
 /// The file, and the thread that writes it.
@@ -112,6 +114,11 @@ impl Reserve {
     /// Has the thread run this check now, and then between its writes.
     pub(crate) fn watch(&self, watch: SpaceWatch) {
         self.wanted.send(Wish::Watch(watch));
+    }
+
+    /// The same for the inputs of the next start.
+    pub(crate) fn watch_start(&self, watch: StartWatch) {
+        self.wanted.send(Wish::WatchStart(watch));
     }
 
     /// What former daemons left.
@@ -163,7 +170,7 @@ struct DiskWriter {
 
 impl DiskWriter {
     fn run(mut self, mut wishes: Mailbox<Wish>) {
-        let (mut watch, mut check_at) = (None, Instant::now());
+        let (mut watch, mut start_watch, mut check_at) = (None, None, Instant::now());
         loop {
             let first = match wishes.recv_timeout(if self.is_behind() { AGAIN } else { WATCH_INTERVAL }) {
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -175,6 +182,7 @@ impl DiskWriter {
                     Wish::Lease(wish) => self.next.lease_ns = wish.max(self.next.lease_ns),
                     Wish::File { path, text } => self.files.push_back((path, text)),
                     Wish::Watch(wish) => watch = Some(wish),
+                    Wish::WatchStart(wish) => start_watch = Some(wish),
                 }
             }
             if self.is_behind() {
@@ -184,6 +192,9 @@ impl DiskWriter {
             if let Some(watch) = watch.as_mut().filter(|_| Instant::now() >= check_at) {
                 check_at = Instant::now() + WATCH_INTERVAL;
                 watch.check();
+                if let Some(start_watch) = &mut start_watch {
+                    start_watch.check();
+                }
             }
         }
     }

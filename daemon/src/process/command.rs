@@ -16,6 +16,7 @@ use crate::configuration::source;
 use crate::control::state;
 use crate::discovery::{self, Ending};
 use crate::disk::persist;
+use crate::disk::reset::{self, StatePart};
 use crate::freezer::{self, process::FreezerArguments};
 use crate::network::nic::{ProbeRequest, list_ports, probe_ports, reserve_ports};
 use crate::plane::features;
@@ -78,6 +79,12 @@ struct Arguments {
     /// Undo --reserve-ports, and exit.
     #[arg(long, exclusive = true)]
     release_ports: bool,
+    /// Set a part of this node's state aside, and exit. The daemon must be stopped.
+    #[arg(long, value_name = "PART", conflicts_with_all = ["clear_pins", "probe", "check", "witness", "export_routes", "reserve_ports"])]
+    reset: Option<StatePart>,
+    /// Bring back a state that was set aside whole, and exit. The daemon must be stopped.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["clear_pins", "probe", "check", "witness", "export_routes", "reserve_ports", "reset"])]
+    restore_state: Option<PathBuf>,
     /// Print this node's Ethernet ports as JSON, for `ringbeat cluster setup`, `add-link` and `qualify`.
     #[arg(long, hide = true, exclusive = true)]
     list_ports: bool,
@@ -134,6 +141,12 @@ pub fn run() -> ExitCode {
     let path = &chosen.path;
     if arguments.check {
         return report(start::check(path));
+    }
+    if let Some(part) = arguments.reset {
+        return set_aside(path, |state| reset::reset(state, part));
+    }
+    if let Some(former) = &arguments.restore_state {
+        return set_aside(path, |state| reset::restore(state, former));
     }
     // The one-off commands report to whoever runs them.
     let is_daemon = !arguments.probe && !arguments.clear_pins && arguments.export_routes.is_none();
@@ -194,6 +207,15 @@ fn report(result: Result<(), Refusal>) -> ExitCode {
     let Err(refusal) = result else { return ExitCode::SUCCESS };
     let _ = writeln!(std::io::stderr(), "ringbeatd: {}", refusal.message);
     ExitCode::from(refusal.exit as u8)
+}
+
+/// Changes the state directory of the configuration at `path`. `change` returns where it has put the files that it has replaced.
+fn set_aside(path: &Path, change: impl FnOnce(&Path) -> Result<PathBuf, Refusal>) -> ExitCode {
+    let folder: Result<PathBuf, Refusal> = source::state_directory(path).and_then(|state| change(&state));
+    report(
+        folder
+            .map(|folder| _ = writeln!(std::io::stdout(), "moved the former files to {}", folder.display())),
+    )
 }
 
 fn reserve(ports: &[ringbeat_config::Port]) -> Result<(), Refusal> {

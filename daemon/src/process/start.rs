@@ -28,6 +28,7 @@ use crate::configuration::agreed;
 use crate::configuration::keys::{KeySource, Keys};
 use crate::configuration::reload::Reloader;
 use crate::configuration::source::{self, cgroup_name, load};
+use crate::configuration::start_watch::StartWatch;
 use crate::control::server;
 use crate::corosync::{self, CorosyncService};
 use crate::disk::electorate::Kept;
@@ -107,6 +108,7 @@ fn start_daemon(
         tracing::warn!("{}: {warning}", path.display());
     }
     let running = Arc::new(ArcSwap::from_pointee(config.clone()));
+    let start_watch: Option<StartWatch> = StartWatch::new(path, Arc::clone(&running));
     let successor = SuccessorCheck { path: path.to_owned(), running: Arc::clone(&running), check_start };
     let successor: stop::SuccessorCheck = Arc::new(move || successor.run());
     stop.check_restarts_by(Arc::clone(&successor));
@@ -240,6 +242,9 @@ fn start_daemon(
     })?;
     let alarm = door.clone();
     reserve.watch(SpaceWatch::new(&config, move |report| alarm.tell(FailoverMessage::Obstacles(report))));
+    if let Some(start_watch) = start_watch {
+        reserve.watch_start(start_watch);
+    }
     let (journal, events) = crate::frontend::events::open(&config).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the event log's thread: {error}"))
     })?;

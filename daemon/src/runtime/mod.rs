@@ -150,6 +150,7 @@ pub struct Runtime {
     floating: FloatingIps,
     files: StateFiles,
     writes: PendingWrites,
+    stored_survivor: recovery::StoredSurvivor,
     reloading: Option<reload::PendingReload>,
     events: EventWriter,
     watchdog: WatchdogDevice,
@@ -220,6 +221,7 @@ impl Runtime {
             |error| tracing::warn!(%error, "cannot subscribe to carrier changes; polling instead"),
         );
         let mut runtime = Self {
+            stored_survivor: recovery::StoredSurvivor::of(recovery),
             writes: PendingWrites { ceiling: settings.membership.ceiling, ..PendingWrites::default() },
             supervisor: Supervisor::new(settings, startup, &mut kernel, Mutation::None, now_ns),
             links: Links::new(network, own, incarnation, &keys),

@@ -25,7 +25,7 @@ impl Runtime {
             Output::Reserve { ceiling } => self.files.reserve.want(ceiling),
             Output::Track { expected } => self.files.standing.track(expected, &self.files.reserve),
             Output::Recovery(mark) => {
-                super::recovery::write(self.info.config.cluster().state(), mark, &self.files.reserve);
+                self.stored_survivor.write(self.info.config.cluster().state(), mark, &self.files.reserve);
             }
             Output::Confirmed => self.confirmed(self.now_ns),
             Output::Parted => {
@@ -207,6 +207,10 @@ impl Runtime {
                 Takeover::Never => TakeoverRule::Never,
             },
             survivor: survivor.map(|slot| self.events.name_of(slot)),
+            stored_survivor: self
+                .stored_survivor
+                .slot(&self.files.reserve)
+                .map(|slot| self.events.name_of(slot)),
             tie_breaker: membership.tie_breaker().map(|slot| self.events.name_of(slot)),
             change: self.change_report(),
             nodes: in_force.nodes().iter().map(node).collect(),

@@ -39,7 +39,8 @@ impl RecoveryMark {
         self.number << ID_BITS | self.survivor as u64
     }
 
-    fn slot(self) -> Option<u8> {
+    /// The slot of the survivor, until that has given up its role.
+    pub const fn slot(self) -> Option<u8> {
         self.survivor.checked_sub(1)
     }
 

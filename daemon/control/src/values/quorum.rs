@@ -28,6 +28,9 @@ pub struct QuorumReport {
     /// The member whose vote alone counts as a majority, because the absent nodes are down.
     #[serde(default)]
     pub survivor: Option<String>,
+    /// The sole survivor on this node's disk. Its role outlasts the return of the others until they have stored its configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_survivor: Option<String>,
     /// Of two nodes: the member that has the tie-breaking vote, and so keeps quorum without the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tie_breaker: Option<String>,

@@ -28,6 +28,9 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
         TakeoverRule::Unknown => (Tone::Plain, report.takeover.name()),
     };
     line("takeover", tone, takeover);
+    if let Some(node) = report.survivor.as_ref().or(report.stored_survivor.as_ref()) {
+        line("survivor", Tone::Warning, node);
+    }
     if let Some(node) = &report.tie_breaker {
         line("tie_breaker", Tone::Plain, node);
     }
@@ -93,6 +96,7 @@ mod tests {
             flags: vec!["Quorate".to_owned(), "WaitForAll".to_owned()],
             takeover: TakeoverRule::Lease,
             survivor: None,
+            stored_survivor: None,
             change: None,
             nodes: (1..4).map(node).collect(),
         };

@@ -141,6 +141,11 @@ impl CorosyncConf {
         &self.settings.control
     }
 
+    /// The state directory.
+    pub fn state(&self) -> &Path {
+        &self.settings.state
+    }
+
     /// Where the daemon saves [`LoadedConf::text`].
     pub fn saved_path(&self) -> PathBuf {
         self.settings.state.join(SAVED_FILE)
