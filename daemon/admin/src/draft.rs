@@ -104,7 +104,7 @@ impl Draft {
         names
     }
 
-    fn entries(&mut self, list: &str) -> Vec<&mut dyn TableLike> {
+    pub(crate) fn entries(&mut self, list: &str) -> Vec<&mut dyn TableLike> {
         self.document.get_mut(list).map(tables).unwrap_or_default()
     }
 

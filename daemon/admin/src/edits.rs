@@ -5,6 +5,7 @@
 
 pub mod fence_devices;
 pub mod groups;
+pub mod nodes;
 mod operations;
 pub mod properties;
 

@@ -45,9 +45,9 @@ pub(crate) enum AttributeVerb {
 /// Whose, and for how long.
 #[derive(Debug, Args)]
 pub(crate) struct OfNode {
-    /// The node [default: the local node].
-    #[arg(long)]
-    node: Option<String>,
+    /// The node; can be repeated [default: the local node].
+    #[arg(long = "node", value_name = "NODE")]
+    nodes: Vec<String>,
     /// Transient attribute: not stored, and lost when this node restarts.
     #[arg(long, conflicts_with_all = ["check", "reason", "wait"])]
     until_restart: bool,
@@ -81,11 +81,11 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&AttributeVerb>) -> Result<
 fn change(cluster: Cluster<'_>, attributes: &[Attribute], of: &OfNode) -> Result<Exit, Failure> {
     refuse_repeats(attributes.iter().map(|it| it.name.as_str()))?;
     let own = cluster.own()?;
-    let node = of.node.as_deref().unwrap_or(&own);
+    let nodes: &[String] = if of.nodes.is_empty() { std::slice::from_ref(&own) } else { &of.nodes };
     if !of.until_restart {
-        return set(cluster, node, attributes, &of.manner);
+        return set(cluster, nodes, attributes, &of.manner);
     }
-    if !node.eq_ignore_ascii_case(&own) {
+    if let Some(node) = nodes.iter().find(|node| !node.eq_ignore_ascii_case(&own)) {
         return Err(Failure::Wish {
             what: format!("--until-restart works only for the local node, which is {own}"),
             help: format!("run this on {node}, or omit --until-restart"),
@@ -106,12 +106,19 @@ fn change(cluster: Cluster<'_>, attributes: &[Attribute], of: &OfNode) -> Result
 }
 
 /// Sets them in the desired state.
-fn set(cluster: Cluster<'_>, node: &str, attributes: &[Attribute], manner: &Manner) -> Result<Exit, Failure> {
-    let node = known(&cluster, node)?;
+fn set(
+    cluster: Cluster<'_>,
+    nodes: &[String],
+    attributes: &[Attribute],
+    manner: &Manner,
+) -> Result<Exit, Failure> {
+    let nodes: Vec<String> = nodes.iter().map(|node| known(&cluster, node)).collect::<Result<_, _>>()?;
     let names: Vec<&str> = attributes.iter().map(|attribute| attribute.name.as_str()).collect();
-    let words = format!("attribute set {} --node {node}", names.join(" "));
+    let words = format!("attribute set {} --node {}", names.join(" "), nodes.join(" --node "));
     Change { cluster, manner, words, about: Vec::new() }.edit(|draft, _| {
-        edits::set_attributes(draft, &node, attributes);
+        for node in &nodes {
+            edits::set_attributes(draft, node, attributes);
+        }
         Ok(())
     })
 }

@@ -24,16 +24,16 @@ const GROUPS: [CommandGroup; 4] = [
 ];
 
 const CLUSTER_GROUPS: [CommandGroup; 6] = [
-    ("Setup, start and stop commands", &["setup", "start", "stop", "destroy"]),
+    ("Setup, start and stop commands", &["setup", "start", "stop", "reboot", "destroy"]),
     ("Node and link commands", &["add-node", "remove-node", "replace-node", "add-link", "timeout"]),
     ("Test commands", &["qualify", "drill"]),
     ("Migration commands", &["trial", "takeover"]),
-    ("Repair commands", &["recover"]),
+    ("Repair commands", &["recover", "reset-store"]),
     ("Corosync discovery commands", &["nodes", "confirm"]),
 ];
 
 /// Examples for the common tasks whose description has none. Each is for the longest command that it begins with.
-const EXAMPLES: [&str; 50] = [
+const EXAMPLES: [&str; 52] = [
     "mon -1",
     "top",
     "status",
@@ -55,6 +55,7 @@ const EXAMPLES: [&str; 50] = [
     "probe 192.0.2.100 --tcp 80 --duration 5m -o json",
     "cluster start --all",
     "cluster stop --all",
+    "cluster reboot --all --run /usr/local/sbin/patch",
     "cluster remove-node n3",
     "cluster add-link --link eno2 --tune",
     "cluster timeout 100ms",
@@ -63,6 +64,7 @@ const EXAMPLES: [&str; 50] = [
     "cluster takeover",
     "cluster drill web --to n2",
     "cluster recover",
+    "cluster reset-store n3",
     "resource show web",
     "resource remove web",
     "resource move web n2 --for 1h",

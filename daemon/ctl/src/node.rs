@@ -30,6 +30,16 @@ pub(crate) enum NodeVerb {
     Maintenance(MaintenanceCase),
     /// End maintenance.
     Unmaintenance(MaintenanceCase),
+    /// Change a node's name in the cluster configuration, for `cluster replace-node`.
+    #[command(hide = true)]
+    Rename {
+        /// The name that the configuration has.
+        old: String,
+        /// The name that replaces it.
+        new: String,
+        #[command(flatten)]
+        manner: Manner,
+    },
 }
 
 /// A node, and how to change it.
@@ -89,6 +99,13 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&NodeVerb>) -> Result<Exit,
         Some(NodeVerb::Unstandby(case)) => flag("unstandby", case, "standby", false),
         Some(NodeVerb::Maintenance(case)) => maintenance(cluster, case, true),
         Some(NodeVerb::Unmaintenance(case)) => maintenance(cluster, case, false),
+        Some(NodeVerb::Rename { old, new, manner }) => {
+            Change { cluster, manner, words: format!("cluster replace-node {old} {new}"), about: Vec::new() }
+                .edit(|draft, _| {
+                    edits::nodes::rename(draft, old, new);
+                    Ok(())
+                })
+        }
     }
 }
 

@@ -68,12 +68,25 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Cluster { verb: ClusterVerb::Lifecycle(verb) } => {
             setup::lifecycle::run(output, arguments, verb)
         }
-        Verb::Cluster { verb: ClusterVerb::Change(verb) } => setup::node_change::run(output, verb),
+        Verb::Cluster { verb: ClusterVerb::Change(verb) } => {
+            setup::lifecycle::refuse_other_cluster(arguments)?;
+            setup::node_change::run(output, verb)
+        }
         Verb::Cluster { verb: ClusterVerb::AddLink(options) } => {
+            setup::lifecycle::refuse_other_cluster(arguments)?;
             setup::node_change::add_link::run(output, options)
         }
         Verb::Cluster { verb: ClusterVerb::Timeout(options) } => {
+            setup::lifecycle::refuse_other_cluster(arguments)?;
             setup::node_change::timeout::run(output, options)
+        }
+        Verb::Cluster { verb: ClusterVerb::Reboot(options) } => {
+            setup::lifecycle::refuse_other_cluster(arguments)?;
+            setup::node_change::reboot::run(output, options)
+        }
+        Verb::Cluster { verb: ClusterVerb::ResetStore(options) } => {
+            setup::lifecycle::refuse_other_cluster(arguments)?;
+            setup::node_change::reset_store::run(output, options)
         }
         Verb::Cluster { verb: ClusterVerb::Qualify(options) } => {
             setup::qualify::run(output, arguments, options)

@@ -8,37 +8,37 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 
 /// Rises when an earlier release could not restore the archive.
-pub(super) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 /// Unpacked: both configurations at their limits, the key and the manifest.
 const BYTES_MAX: u64 = 4 << 20;
 
-const MANIFEST: &str = "manifest.json";
-const CLUSTER_CONFIG: &str = "cluster.toml";
-const NODE_CONFIG: &str = "ringbeat.toml";
-const KEY: &str = "authkey";
+pub(crate) const MANIFEST: &str = "manifest.json";
+pub(crate) const CLUSTER_CONFIG: &str = "cluster.toml";
+pub(crate) const NODE_CONFIG: &str = "ringbeat.toml";
+pub(crate) const KEY: &str = "authkey";
 
 /// The origin of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Manifest {
-    pub(super) format: u32,
-    pub(super) cluster: String,
-    pub(super) node: String,
+pub(crate) struct Manifest {
+    pub(crate) format: u32,
+    pub(crate) cluster: String,
+    pub(crate) node: String,
     /// Of the cluster configuration; none before its first change.
-    pub(super) version: Option<String>,
+    pub(crate) version: Option<String>,
     /// Seconds since 1970.
-    pub(super) time: u64,
+    pub(crate) time: u64,
 }
 
 /// The contents of a backup. Not `Debug`, because it can hold the key.
-pub(super) struct Backup {
-    pub(super) manifest: Manifest,
-    pub(super) cluster_config: String,
-    pub(super) node_config: String,
-    pub(super) key: Option<Vec<u8>>,
+pub(crate) struct Backup {
+    pub(crate) manifest: Manifest,
+    pub(crate) cluster_config: String,
+    pub(crate) node_config: String,
+    pub(crate) key: Option<Vec<u8>>,
 }
 
 impl Backup {
-    pub(super) fn pack(&self) -> io::Result<Vec<u8>> {
+    pub(crate) fn pack(&self) -> io::Result<Vec<u8>> {
         let manifest = serde_json::to_string_pretty(&self.manifest)? + "\n";
         let texts =
             [(MANIFEST, &manifest), (CLUSTER_CONFIG, &self.cluster_config), (NODE_CONFIG, &self.node_config)];
@@ -57,7 +57,7 @@ impl Backup {
     }
 
     /// Reads an archive into memory. No name in it is ever used as a path.
-    pub(super) fn unpack(packed: impl Read) -> io::Result<Self> {
+    pub(crate) fn unpack(packed: impl Read) -> io::Result<Self> {
         // Read to the end first, so that gzip's checksum is verified.
         let mut bytes = Vec::new();
         if GzDecoder::new(packed).take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {

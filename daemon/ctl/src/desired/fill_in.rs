@@ -12,7 +12,7 @@ fn mark(line: &str) -> Option<&str> {
 }
 
 /// A mark that is `in_use` already is tolerated: earlier releases have accepted it.
-pub(super) fn refuse_marks(text: &str, name: &str, in_use: impl FnOnce() -> String) -> Result<(), Failure> {
+pub(crate) fn refuse_marks(text: &str, name: &str, in_use: impl FnOnce() -> String) -> Result<(), Failure> {
     let in_use = std::cell::LazyCell::new(in_use);
     let marks = text.lines().zip(1..).filter_map(|(line, number): (&str, u32)| Some((mark(line)?, number)));
     let open = marks.filter(|(it, _)| !in_use.contains(it));

@@ -4,12 +4,12 @@
 //! one is told to look again.
 
 pub(crate) mod aim;
-mod archive;
+pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod change;
 pub(crate) mod check;
 pub(crate) mod editor;
-mod fill_in;
+pub(crate) mod fill_in;
 pub(crate) mod removal;
 mod survivor;
 

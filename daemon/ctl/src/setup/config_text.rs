@@ -17,7 +17,7 @@ pub(super) fn generate(
     let mut lines = vec![
         "# Written by `ringbeat cluster setup`. Keep this file the same on all nodes.".to_owned(),
         "# `ringbeat config example` describes every key.".to_owned(),
-        format!("\n[cluster]\nname = {}", Value::from(options.name.as_str())),
+        format!("\n[cluster]\nname = {}", Value::from(options.name())),
         "version = 1".to_owned(),
     ];
     if let Some(timing) = timing.filter(|timing| !timing.is_guest) {
@@ -30,6 +30,7 @@ pub(super) fn generate(
         lines.push(format!("\n[[link]]\nid = {id}"));
         lines.extend(link.interface().map(|name| format!("interface = {}", Value::from(name))));
         lines.extend(link.network().map(|network| format!("network = \"{network}\"")));
+        lines.extend(link.udp_ports.map(|[port, ring]| format!("port = {port}\nring_port = {ring}")));
         lines.push(match timing {
             Some(timing) if timing.is_guest => format!("profile = \"{timing}\""),
             Some(Timing { interval_us, count, .. }) => {
@@ -57,6 +58,9 @@ pub(super) fn generate(
         let ports: Vec<Port> = (0..).zip(links).flat_map(|(id, link)| link.ports_of(index, id)).collect();
         if !ports.is_empty() {
             lines.push(format!("ports = {}", super::port_links::toml_value(&ports)));
+        }
+        if node.is_witness {
+            lines.push("witness = true".to_owned());
         }
     }
     lines.join("\n") + "\n"

@@ -1,11 +1,9 @@
 //! Checks that no node belongs to another cluster, and finds the key of an earlier run. Pure.
 
-use ringbeat_config::{CONFIG_PATH, KEY_BYTES_LEAST, KEY_BYTES_MAX};
+use ringbeat_config::{KEY_BYTES_LEAST, KEY_BYTES_MAX};
 
 use super::error::{ErrorKind, SetupError};
-use super::files::STATE_PATH;
 use super::survey::{ExistingConfig, NodeFacts, short_name};
-use crate::arguments::KEY_PATH;
 
 /// Refuses two arguments that lead to one host name. The daemon finds its own node by that name.
 pub(super) fn check_names(nodes: &[NodeFacts]) -> Result<(), SetupError> {
@@ -31,9 +29,16 @@ pub(super) fn key_source(nodes: &[NodeFacts]) -> Option<&NodeFacts> {
 }
 
 /// Refuses every node on which setup would overwrite or adopt something that is not part of this cluster.
-pub(super) fn check_nodes(nodes: &[NodeFacts], wanted: &ExistingConfig) -> Result<(), SetupError> {
+/// `text_for` gives a node's ringbeat.toml.
+pub(super) fn check_nodes(
+    nodes: &[NodeFacts],
+    text_for: impl Fn(&NodeFacts) -> String,
+) -> Result<(), SetupError> {
     // Configurations first: the key of a foreign cluster must not be the one that the others are compared with.
-    refuse(nodes, |node| Some(format!("{CONFIG_PATH} {}", config_conflict(&node.config, wanted)?)))?;
+    refuse(nodes, |node| {
+        let wanted: ExistingConfig = ExistingConfig::parse(Some(text_for(node).as_bytes()));
+        Some(format!("{} {}", node.instance.config_path(), config_conflict(&node.config, &wanted)?))
+    })?;
     let source = key_source(nodes);
     refuse(nodes, |node| state_conflict(node).or_else(|| key_conflict(node, source?)))
 }
@@ -66,9 +71,9 @@ pub(super) fn config_conflict(found: &ExistingConfig, wanted: &ExistingConfig) -
 fn key_conflict(node: &NodeFacts, source: &NodeFacts) -> Option<String> {
     let key = node.key.as_ref()?;
     if !(KEY_BYTES_LEAST..=KEY_BYTES_MAX).contains(&key.len()) {
-        return Some(format!("{KEY_PATH} has {} bytes and is not a valid key", key.len()));
+        return Some(format!("{} has {} bytes and is not a valid key", node.key_path, key.len()));
     }
-    (node.key != source.key).then(|| format!("{KEY_PATH} differs from the key on {}", source.name))
+    (node.key != source.key).then(|| format!("{} differs from the key on {}", node.key_path, source.name))
 }
 
 /// Setup starts a daemon only after it has written both files, so state without them is another cluster's.
@@ -78,6 +83,6 @@ fn state_conflict(node: &NodeFacts) -> Option<String> {
     } else if node.is_running {
         Some("ringbeatd is running with another configuration or key".to_owned())
     } else {
-        node.has_state.then(|| format!("{STATE_PATH} holds the state of another cluster"))
+        node.has_state.then(|| format!("{} holds the state of another cluster", node.instance.state_path()))
     }
 }

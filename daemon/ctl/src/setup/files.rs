@@ -34,6 +34,12 @@ pub(super) enum WriteMode {
     Replace,
 }
 
+/// A command that prints these bytes. printf is a shell builtin, so they reach no argument list.
+pub(super) fn print_command(contents: &[u8]) -> String {
+    let octal: String = contents.iter().map(|byte| format!("\\{byte:03o}")).collect();
+    format!("printf '{octal}'")
+}
+
 /// Writes a file atomically and durably.
 pub(super) fn write(
     shell: &mut NodeShell,
@@ -41,7 +47,6 @@ pub(super) fn write(
     contents: &[u8],
     mode: WriteMode,
 ) -> Result<(), SetupError> {
-    let octal: String = contents.iter().map(|byte| format!("\\{byte:03o}")).collect();
     let (prepare, install) = match mode {
         WriteMode::Create { permissions } => {
             (String::new(), format!("chmod {permissions:o} \"$new\"; sync \"$new\"; ln \"$new\" \"$file\""))
@@ -50,7 +55,6 @@ pub(super) fn write(
             ("cp -p \"$file\" \"$new\"".to_owned(), "sync \"$new\"; mv -f \"$new\" \"$file\"".to_owned())
         }
     };
-    // printf is a shell builtin, so the contents reach no argument list.
     let script = format!(
         r#"file=$(readlink -m {file})
 umask 022
@@ -58,10 +62,11 @@ mkdir -p "${{file%/*}}"
 new=$(mktemp "$file.XXXXXX")
 trap 'rm -f "$new"' EXIT
 {prepare}
-printf '{octal}' >"$new"
+{print} >"$new"
 {install}
 sync "${{file%/*}}""#,
-        file = shell_path(path)
+        file = shell_path(path),
+        print = print_command(contents)
     );
     shell.check(&format!("write {path}"), &script).map(drop)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringbeat_config::{CONFIG_PATH, KEY_BYTES_MADE, KeyError};
+use ringbeat_config::{KEY_BYTES_MADE, KeyError};
 
 use super::error::SetupError;
 use super::files::{self, DEFAULTS_PATH, WriteMode};
@@ -14,11 +14,6 @@ use super::survey::{ExistingConfig, NodeFacts};
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// As `TimeoutStopSec` of the unit.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(31 * 60);
-/// An earlier run may have hit the start limit. A unit whose start condition fails is skipped without an error.
-const START: &str = "systemctl reset-failed ringbeatd 2>/dev/null || :
-systemctl start ringbeatd
-systemctl is-active --quiet ringbeatd";
-const JOURNAL: &str = "journalctl -u ringbeatd -b -q -n 15 -o cat --no-pager";
 
 pub(super) fn new_key() -> Result<Vec<u8>, KeyError> {
     let mut key = vec![0; KEY_BYTES_MADE];
@@ -33,28 +28,40 @@ pub(super) fn write_files(
     node: &NodeFacts,
     actions: &[NodeAction],
     config: &str,
-    (key_path, key): (&str, &[u8]),
+    key: &[u8],
 ) -> Result<(), SetupError> {
     let mode = |exists| if exists { WriteMode::Replace } else { WriteMode::Create { permissions: 0o644 } };
     if actions.contains(&NodeAction::WriteKey) {
-        files::write(shell, key_path, key, WriteMode::Create { permissions: 0o400 })?;
+        files::write(shell, &node.key_path, key, WriteMode::Create { permissions: 0o400 })?;
     }
     if actions.contains(&NodeAction::WriteConfig) {
-        files::write(shell, CONFIG_PATH, config.as_bytes(), mode(node.config != ExistingConfig::Missing))?;
+        files::write(
+            shell,
+            &node.instance.config_path(),
+            config.as_bytes(),
+            mode(node.config != ExistingConfig::Missing),
+        )?;
     }
     match files::with_start_enabled(node.defaults.as_deref().unwrap_or_default()) {
-        Some(defaults) => files::write(shell, DEFAULTS_PATH, &defaults, mode(node.defaults.is_some())),
-        None => Ok(()),
+        Some(defaults) if actions.contains(&NodeAction::SetStart) => {
+            files::write(shell, DEFAULTS_PATH, &defaults, mode(node.defaults.is_some()))
+        }
+        _ => Ok(()),
     }
 }
 
 /// Enables and starts the unit. A running daemon is not restarted.
 pub(super) fn start(shell: &mut NodeShell, actions: &[NodeAction]) -> Result<(), SetupError> {
+    let unit: String = shell.instance.unit();
     if actions.contains(&NodeAction::Enable) {
-        shell.check("enable ringbeatd", "systemctl enable ringbeatd")?;
+        shell.check("enable ringbeatd", &format!("systemctl enable {unit}"))?;
     }
     if actions.contains(&NodeAction::Start) {
-        let output = shell.run("start ringbeatd", START, START_TIMEOUT)?;
+        // An earlier run may have hit the start limit. A unit whose start condition fails is skipped without an error.
+        let script: String = format!(
+            "systemctl reset-failed {unit} 2>/dev/null || :\nsystemctl start {unit}\nsystemctl is-active --quiet {unit}"
+        );
+        let output = shell.run("start ringbeatd", &script, START_TIMEOUT)?;
         if !output.succeeded {
             let error = shell.error("start ringbeatd").quoting(&output.stderr);
             return Err(with_journal(shell, error));
@@ -63,9 +70,17 @@ pub(super) fn start(shell: &mut NodeShell, actions: &[NodeAction]) -> Result<(),
     Ok(())
 }
 
+/// Shuts the daemon down cleanly, which moves its resources.
+pub(super) fn stop(shell: &mut NodeShell) -> Result<(), SetupError> {
+    let task: &str = "stop ringbeatd";
+    let stopped = shell.run(task, &format!("systemctl stop {}", shell.instance.unit()), STOP_TIMEOUT)?;
+    if stopped.succeeded { Ok(()) } else { Err(shell.error(task).quoting(&stopped.stderr)) }
+}
+
 /// Appends the daemon's last log lines.
 pub(super) fn with_journal(shell: &mut NodeShell, error: SetupError) -> SetupError {
-    match shell.run("read the journal", JOURNAL, STEP_TIMEOUT) {
+    let script: String = format!("journalctl -u {} -b -q -n 15 -o cat --no-pager", shell.instance.unit());
+    match shell.run("read the journal", &script, STEP_TIMEOUT) {
         Ok(journal) => error.quoting(&journal.stdout),
         Err(_) => error,
     }

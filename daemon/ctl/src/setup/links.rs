@@ -6,13 +6,13 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use ringbeat_common::limits::LINKS_MAX;
-use ringbeat_config::{Config, Port};
+use ringbeat_config::{Config, PORT_BASE, Port, RING_PORT_BASE};
 
 use super::addresses::NodeAddress;
 use super::error::{ErrorKind, SetupError};
 use super::options::LinkSelector;
 use super::port_links::PlannedPort;
-use super::survey::{ExistingConfig, NodeFacts};
+use super::survey::NodeFacts;
 
 /// A link, with its nodes in their order.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +23,8 @@ pub(super) struct PlannedLink {
     pub(super) ports: Vec<Vec<PlannedPort>>,
     /// What the wire has shown, in words.
     pub(super) shape: Option<&'static str>,
+    /// Of heartbeats and the ring, if they are not the default ones.
+    pub(super) udp_ports: Option<[u16; 2]>,
 }
 
 impl PlannedLink {
@@ -54,6 +56,11 @@ impl PlannedLink {
             );
         }
         Some(planned)
+    }
+
+    /// The UDP ports of heartbeats and the ring, if the link gets this id.
+    pub(super) fn udp_ports_as(&self, id: u8) -> [u16; 2] {
+        self.udp_ports.unwrap_or([PORT_BASE, RING_PORT_BASE].map(|base| base + u16::from(id)))
     }
 
     fn members(&self) -> impl Iterator<Item = &NodeAddress> {
@@ -164,10 +171,7 @@ fn select_each(
 
 /// The links of an earlier run, if they fit the selectors. Reusing them keeps floating IPs and networks added since out of the plan.
 pub(super) fn configured(nodes: &[NodeFacts], selectors: &[LinkSelector]) -> Option<Vec<PlannedLink>> {
-    let config: Config = nodes.iter().find_map(|node| match &node.config {
-        ExistingConfig::Parsed(table) => Config::parse(&table.to_string(), "", Some(&node.name)).ok(),
-        _ => None,
-    })?;
+    let config: Config = nodes.iter().find_map(|node| node.config.for_host(&node.name))?;
     let positions: Vec<usize> = nodes
         .iter()
         .map(|node| config.nodes().iter().position(|known| known.name() == node.name))

@@ -14,7 +14,9 @@ mod error;
 mod existing;
 mod export;
 mod files;
+mod from_files;
 mod install;
+mod instance;
 pub(crate) mod lifecycle;
 mod links;
 pub(crate) mod node_change;
@@ -30,6 +32,9 @@ pub(crate) mod takeover;
 mod timeout_choice;
 mod verify;
 mod wiring;
+mod witness_links;
+
+use std::path::Path;
 
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use ringbeat_config::{Config, Timing};
@@ -39,7 +44,7 @@ use self::error::ErrorKind;
 pub(crate) use self::error::SetupError;
 use self::links::PlannedLink;
 pub(crate) use self::options::ClusterVerb;
-use self::options::SetupOptions;
+use self::options::{SetupOptions, SshTarget};
 use self::plan::SetupPlan;
 use self::shell::{NodeShell, on_all};
 pub(crate) use self::survey::local_networks;
@@ -47,6 +52,7 @@ use self::survey::{ExistingConfig, NodeFacts};
 use self::timeout_choice::TimeoutChoice;
 use self::verify::DoctorResult;
 use self::wiring::{Cabling, Consent};
+use crate::arguments::KEY_PATH;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -80,6 +86,9 @@ struct SetupReport {
     #[serde(flatten)]
     plan: SetupPlan,
     doctor: Vec<DoctorResult>,
+    /// What to do with the running cluster.
+    #[serde(skip)]
+    next_step: String,
 }
 
 impl SetupReport {
@@ -97,7 +106,7 @@ impl SetupReport {
                 let next = if self.has_problems() {
                     "Next, fix the checks marked bad, and run `ringbeat doctor` on those nodes.\n"
                 } else {
-                    AFTER_START
+                    &self.next_step
                 };
                 let qualify: &str = if self.plan.has_new_ports() { QUALIFY } else { "" };
                 format!(
@@ -109,7 +118,10 @@ impl SetupReport {
 }
 
 pub(crate) fn run(output: Output, options: &SetupOptions) -> Result<Exit, Failure> {
-    let report = set_up(output, options)?;
+    let report = match &options.from {
+        Some(path) => from_files::set_up(output, options, path)?,
+        None => set_up(output, options)?,
+    };
     output.value(&report, SetupReport::render)?;
     Ok(if report.has_problems() { Exit::Error } else { Exit::Fine })
 }
@@ -121,11 +133,19 @@ fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure
             help: "leave it out".to_owned(),
         });
     }
-    let mut shells = connect(output, options)?;
-    let survey = if options.directory.is_some() { survey::network } else { survey::installation };
-    let nodes = on_all(&mut shells, |_, shell| survey(shell))?;
+    check_limits(options)?;
+    let is_export: bool = options.directory.is_some();
+    let mut shells = connect(output, options.nodes.iter().chain(&options.witness), !is_export)?;
+    let nodes = on_all(&mut shells, |index, shell| match (is_export, index == options.nodes.len()) {
+        (true, is_witness) => Ok(NodeFacts { is_witness, ..survey::network(shell)? }),
+        (false, true) => survey::witness(shell, options.name(), Path::new(KEY_PATH)),
+        (false, false) => survey::installation(shell, Path::new(KEY_PATH)),
+    })?;
     existing::check_names(&nodes)?;
-    let (links, notes) = find_links(output, options, &mut shells, &nodes)?;
+    let (mut links, notes) = find_links(output, options, &mut shells, &nodes)?;
+    if let Some(witness) = nodes.last().filter(|node| node.is_witness) {
+        witness_links::avoid_used_ports(&mut links, witness);
+    }
     let mut plan = make_plan(options, &nodes, &links)?;
     plan.notes.splice(..0, notes);
     output.narrate(|screen| format!("\n{}", plan.render(screen)));
@@ -143,24 +163,15 @@ fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure
         export::write(directory, &plan)?;
         (SetupOutcome::Written, Vec::new())
     } else {
-        if plan.changes_nodes() {
-            if !options.yes {
-                confirm(output)?;
-            }
-            apply(output, &mut shells, &nodes, &plan)?;
-        }
-        output.narrate(|_| "Waiting for quorum\n".to_owned());
-        verify::wait_for_quorum(&mut shells, &plan, options.wait.0)?;
-        output.narrate(|_| "Running ringbeat doctor\n".to_owned());
-        (SetupOutcome::Running, verify::doctor(&mut shells, &plan)?)
+        bring_up(output, options, &mut shells, &nodes, &plan, None)?;
+        (SetupOutcome::Running, verify::doctor(output, &mut shells, &plan)?)
     };
-    Ok(SetupReport { outcome, plan, doctor })
+    Ok(SetupReport { outcome, plan, doctor, next_step: AFTER_START.to_owned() })
 }
 
-fn connect(output: Output, options: &SetupOptions) -> Result<Vec<NodeShell>, SetupError> {
-    for (what, given, most) in
-        [("nodes", options.nodes.len(), NODES_MAX), ("links", options.links.len(), LINKS_MAX)]
-    {
+fn check_limits(options: &SetupOptions) -> Result<(), SetupError> {
+    let nodes: usize = options.nodes.len() + usize::from(options.witness.is_some());
+    for (what, given, most) in [("nodes", nodes, NODES_MAX), ("links", options.links.len(), LINKS_MAX)] {
         if given > most {
             return Err(SetupError::new(
                 ErrorKind::Usage,
@@ -169,10 +180,18 @@ fn connect(output: Output, options: &SetupOptions) -> Result<Vec<NodeShell>, Set
             ));
         }
     }
+    Ok(())
+}
+
+fn connect<'t>(
+    output: Output,
+    targets: impl Iterator<Item = &'t SshTarget>,
+    as_root: bool,
+) -> Result<Vec<NodeShell>, SetupError> {
     let own_name = hostname().unwrap_or_default();
-    SetupError::collect(options.nodes.iter().map(|target| {
+    SetupError::collect(targets.map(|target| {
         output.narrate(|_| format!("Checking {target}\n"));
-        NodeShell::open(target, survey::is_local(target, &own_name), options.directory.is_none())
+        NodeShell::open(target, survey::is_local(target, &own_name), as_root)
     }))
 }
 
@@ -186,18 +205,23 @@ fn find_links(
     if let Some(links) = links::configured(nodes, &options.links) {
         return Ok((links, Vec::new()));
     }
+    // The servers' links must not depend on what the witness has.
+    let (nodes, witness): (&[NodeFacts], &[NodeFacts]) = nodes.split_at(options.nodes.len());
     // A node that is in use is refused below, and `--output` has no root.
     let is_in_use = |node: &NodeFacts| node.is_running || matches!(node.config, ExistingConfig::Parsed(_));
     let cabling: Cabling = if options.directory.is_some() || nodes.iter().any(is_in_use) {
         Cabling::default()
     } else {
-        let mut shells: Vec<&mut NodeShell> = shells.iter_mut().collect();
+        let mut shells: Vec<&mut NodeShell> = shells.iter_mut().take(nodes.len()).collect();
         wiring::survey(output, &mut shells, nodes, &options.links, Consent::of(options.yes, options.check))?
     };
     let ids: Vec<u8> = (1..=nodes.len() as u8).collect();
-    let wired: Vec<PlannedLink> = port_links::plan(&options.name, nodes, &ids, &cabling.links, &[]);
-    let links = links::choose(nodes, &options.links, wired)
+    let wired: Vec<PlannedLink> = port_links::plan(options.name(), nodes, &ids, &cabling.links, &[]);
+    let mut links = links::choose(nodes, &options.links, wired)
         .map_err(|error| error.quoting(&cabling.notes.join("\n")))?;
+    if let [witness] = witness {
+        witness_links::attach(&mut links, witness)?;
+    }
     Ok((links, cabling.notes))
 }
 
@@ -215,7 +239,7 @@ fn make_plan(
     if let Some(directory) = &options.directory {
         export::prepare(directory, &wanted, &mut plan)?;
     } else {
-        existing::check_nodes(nodes, &wanted)?;
+        existing::check_nodes(nodes, |node| node_text(&plan.config, node))?;
         plan.key_from = existing::key_source(nodes).map(|node| node.name.clone());
     }
     Ok(plan)
@@ -234,32 +258,44 @@ fn confirm(output: Output) -> Result<(), Failure> {
     }
 }
 
-fn apply(
+/// The cluster's file as a node needs it.
+fn node_text(text: &str, node: &NodeFacts) -> String {
+    node.instance.adapt(&node_change::edit::for_node(text, &node.name, node.has_other_hostname), None)
+}
+
+/// Asks, carries out the plan, and waits for quorum. `saved_key` is used if no node has a key.
+fn bring_up(
     output: Output,
+    options: &SetupOptions,
     shells: &mut [NodeShell],
     nodes: &[NodeFacts],
     plan: &SetupPlan,
+    saved_key: Option<Vec<u8>>,
 ) -> Result<(), Failure> {
-    let key =
-        existing::key_source(nodes).and_then(|node| node.key.clone()).map_or_else(install::new_key, Ok)?;
-    let config: Config =
-        Config::parse(&plan.config, "generated ringbeat.toml", nodes.first().map(|node| node.name.as_str()))?;
-    output.narrate(|_| "Writing files\n".to_owned());
-    on_all(shells, |index, shell| {
-        install::write_files(
-            shell,
-            &nodes[index],
-            &plan.nodes[index].actions,
-            &plan.config,
-            (crate::arguments::KEY_PATH, &key),
-        )?;
-        if nodes[index].is_running {
-            Ok(())
-        } else {
-            reservation::reserve(shell, &config, &nodes[index].name)
-        }
-    })?;
-    output.narrate(|_| "Starting ringbeatd\n".to_owned());
-    on_all(shells, |index, shell| install::start(shell, &plan.nodes[index].actions))?;
-    Ok(())
+    if !options.yes && (plan.changes_nodes() || plan.restores.is_some()) {
+        confirm(output)?;
+    }
+    if plan.changes_nodes() {
+        let key: Option<Vec<u8>> =
+            existing::key_source(nodes).and_then(|node| node.key.clone()).or(saved_key);
+        let key: Vec<u8> = key.map_or_else(install::new_key, Ok)?;
+        let config: Config =
+            Config::parse(&plan.config, "ringbeat.toml", nodes.first().map(|node| node.name.as_str()))?;
+        output.narrate(|_| "Writing files\n".to_owned());
+        on_all(shells, |index, shell| {
+            let node: &NodeFacts = &nodes[index];
+            install::write_files(
+                shell,
+                node,
+                &plan.nodes[index].actions,
+                &node_text(&plan.config, node),
+                &key,
+            )?;
+            if node.is_running { Ok(()) } else { reservation::reserve(shell, &config, &node.name) }
+        })?;
+        output.narrate(|_| "Starting ringbeatd\n".to_owned());
+        on_all(shells, |index, shell| install::start(shell, &plan.nodes[index].actions))?;
+    }
+    output.narrate(|_| "Waiting for quorum\n".to_owned());
+    Ok(verify::wait_for_quorum(shells, plan, options.wait.0)?)
 }

@@ -12,6 +12,7 @@ use ringbeat_admin::span::Span;
 use ringbeat_common::limits::LEASE_MAX_NS;
 use ringbeat_config::Profile;
 
+use super::error::{ErrorKind, SetupError};
 use super::lifecycle::LifecycleVerb;
 use super::node_change::NodeChangeVerb;
 use crate::arguments::Format;
@@ -29,6 +30,10 @@ pub(crate) enum ClusterVerb {
     ///
     /// Example: ringbeat cluster setup web n1 n2 n3
     ///
+    /// Example: ringbeat cluster setup web n1 n2 --witness w1
+    ///
+    /// Example: ringbeat cluster setup --from web.tar.gz
+    ///
     /// For a fenced pair, add --two-node, and then a device for each node with `ringbeat stonith add`.
     Setup(SetupOptions),
     #[command(flatten)]
@@ -45,6 +50,11 @@ pub(crate) enum ClusterVerb {
     /// Run it on a member. Uses ssh to edit ringbeat.toml and reload all nodes. Resources keep running. Safe to repeat after a
     /// failure. `ringbeat tune` finds a timeout that fits.
     Timeout(super::node_change::timeout::TimeoutOptions),
+    /// Patch and reboot nodes, one at a time.
+    ///
+    /// Run it on a member. Moves the resources off a node, runs --run there, reboots it, and waits until `mon` is OK again. Stops
+    /// at the first node that does not come back healthy. This node is the last. Safe to repeat: it goes on where it has stopped.
+    Reboot(super::node_change::reboot::RebootOptions),
     /// Check the cables and NICs, and measure the shortest timeout.
     ///
     /// Acts on all nodes through ssh. Changes no setting, and moves no resource. Exits with 5 if a finding is bad, such as a
@@ -71,6 +81,11 @@ pub(crate) enum ClusterVerb {
     ///
     /// If all nodes are online and too many have lost their state, continues with the configuration of this node.
     Recover(RecoverOptions),
+    /// Replace a node's copy of the cluster configuration.
+    ///
+    /// Run it on a member. Stops the node's daemon, sets its store aside, and starts the daemon, which then takes the
+    /// configuration of the other nodes. Resources on that node move. Safe to repeat after a failure.
+    ResetStore(super::node_change::reset_store::ResetStoreOptions),
     /// Pass a request to this node's daemon, for `cluster stop` and `cluster start` on another node.
     #[command(hide = true)]
     Relay {
@@ -113,11 +128,20 @@ pub(crate) enum ClusterVerb {
 #[derive(Debug, Args)]
 pub(crate) struct SetupOptions {
     /// Name of the cluster.
-    #[arg(value_parser = cluster_name)]
-    pub(super) name: String,
+    #[arg(value_parser = cluster_name, required_unless_present = "from")]
+    name: Option<String>,
     /// HOST or USER@HOST, as for ssh. Users other than root need passwordless sudo.
-    #[arg(required = true, value_name = "NODE")]
+    #[arg(required_unless_present = "from", value_name = "NODE")]
     pub(super) nodes: Vec<SshTarget>,
+    /// A further node that votes and runs no resources. It may serve other clusters too.
+    #[arg(long, value_name = "NODE", conflicts_with = "two_node")]
+    pub(super) witness: Option<SshTarget>,
+    /// Set up the cluster of an archive of `config backup`, with its resources, or that of a directory with a ringbeat.toml, such as the result of `import --write`.
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["name", "nodes", "witness", "links", "profile", "timeout", "tune", "two_node", "directory"])]
+    pub(super) from: Option<PathBuf>,
+    /// With --from: log in as this user, who needs passwordless sudo [default: as ssh does].
+    #[arg(long, requires = "from", conflicts_with = "name")]
+    pub(super) user: Option<String>,
     /// Heartbeat network, by CIDR or interface name; up to 8 times [default: all unused ports and shared subnets].
     #[arg(long = "link", value_name = "NETWORK|INTERFACE")]
     pub(super) links: Vec<LinkSelector>,
@@ -165,6 +189,16 @@ impl SetupOptions {
 pub(crate) struct SshTarget(String);
 
 impl SshTarget {
+    /// The target of a host, with `user` unless it names one.
+    pub(super) fn of(host: &str, user: Option<&str>) -> Result<Self, SetupError> {
+        let text: String = user
+            .filter(|_| !host.contains('@'))
+            .map_or_else(|| host.to_owned(), |user| format!("{user}@{host}"));
+        text.parse().map_err(|help: &str| {
+            SetupError::new(ErrorKind::Usage, format!("{text:?} is not an ssh target"), help)
+        })
+    }
+
     pub(super) fn host(&self) -> &str {
         self.0.split_once('@').map_or(&self.0, |(_, host)| host)
     }
@@ -234,6 +268,11 @@ fn cluster_name(text: &str) -> Result<String, &'static str> {
 }
 
 impl SetupOptions {
+    /// Empty with `--from`.
+    pub(super) fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or_default()
+    }
+
     pub(super) fn profile(&self) -> Profile {
         self.profile.unwrap_or(Profile::Lan)
     }

@@ -1,22 +1,23 @@
 //! The plan that setup shows before it changes anything, as text and as JSON.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringbeat_config::{CONFIG_PATH, PORT_BASE, RING_PORT_BASE};
+use ringbeat_config::Config;
 use serde::Serialize;
 
 use super::files::{self, DEFAULTS_PATH};
+use super::instance::sharing_note;
 use super::links::PlannedLink;
 use super::options::SetupOptions;
 use super::reservation::RESERVATION;
 use super::survey::{ExistingConfig, NodeFacts};
-use crate::arguments::KEY_PATH;
 use crate::table::{Cell, Column, Screen, Table, one_line};
 
 /// One change on one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum NodeAction {
     WriteKey,
@@ -33,20 +34,20 @@ impl NodeAction {
         let actions = [
             (Self::WriteKey, node.key.is_none()),
             (Self::WriteConfig, !matches!(node.config, ExistingConfig::Parsed(_))),
-            (Self::SetStart, files::with_start_enabled(defaults).is_some()),
+            (Self::SetStart, !node.instance.is_shared() && files::with_start_enabled(defaults).is_some()),
             (Self::Enable, !node.is_enabled),
             (Self::Start, !node.is_running),
         ];
         actions.into_iter().filter_map(|(action, is_needed)| is_needed.then_some(action)).collect()
     }
 
-    fn describe(self) -> String {
+    fn describe(self, node: &NodeFacts) -> String {
         match self {
-            Self::WriteKey => format!("write {KEY_PATH}"),
-            Self::WriteConfig => format!("write {CONFIG_PATH}"),
+            Self::WriteKey => format!("write {}", node.key_path),
+            Self::WriteConfig => format!("write {}", node.instance.config_path()),
             Self::SetStart => format!("set START=yes in {DEFAULTS_PATH}"),
-            Self::Enable => "enable ringbeatd".to_owned(),
-            Self::Start => "start ringbeatd".to_owned(),
+            Self::Enable => format!("enable {}", node.instance.unit()),
+            Self::Start => format!("start {}", node.instance.unit()),
         }
     }
 }
@@ -61,6 +62,9 @@ pub(super) struct SetupPlan {
     pub(super) key_from: Option<String>,
     /// With `--output`, the files to write on this machine.
     pub(super) files: Vec<PathBuf>,
+    /// The backup whose cluster configuration is applied in the end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restores: Option<PathBuf>,
     pub(super) notes: Vec<String>,
     #[serde(skip)]
     pub(super) timeout: Duration,
@@ -73,7 +77,19 @@ pub(super) struct NodePlan {
     id: usize,
     pub(super) name: String,
     ssh: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    witness: bool,
     pub(super) actions: Vec<NodeAction>,
+    /// The actions in words.
+    #[serde(skip)]
+    steps: Vec<(NodeAction, String)>,
+}
+
+impl NodePlan {
+    fn new(id: usize, node: &NodeFacts, actions: Vec<NodeAction>) -> Self {
+        let steps = actions.iter().map(|action| (*action, action.describe(node))).collect();
+        Self { id, name: node.name.clone(), ssh: node.ssh.clone(), witness: node.is_witness, actions, steps }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -104,11 +120,10 @@ impl LinkPlan {
                 address: address.ip(),
             })
         });
-        let id: u16 = id.into();
         Self {
-            id,
+            id: id.into(),
             network: link.network().map(|network| network.to_string()),
-            udp_ports: [PORT_BASE + id, RING_PORT_BASE + id],
+            udp_ports: link.udp_ports_as(id),
             members: members.collect(),
             cabling: link.shape,
         }
@@ -150,15 +165,16 @@ impl SetupPlan {
         links: &[PlannedLink],
         config: String,
     ) -> Self {
-        let node_plan = |(id, node): (usize, &NodeFacts)| NodePlan {
-            id,
-            name: node.name.clone(),
-            ssh: node.ssh.clone(),
-            actions: if options.directory.is_some() { Vec::new() } else { NodeAction::needed(node) },
+        let node_plan = |(id, node): (usize, &NodeFacts)| {
+            NodePlan::new(
+                id,
+                node,
+                if options.directory.is_some() { Vec::new() } else { NodeAction::needed(node) },
+            )
         };
         let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
         Self {
-            cluster: options.name.clone(),
+            cluster: options.name().to_owned(),
             timing: match timeout {
                 Some(timeout) => format!("timeout {} ms", timeout.as_millis()),
                 None => format!("profile {}", options.profile().name()),
@@ -167,13 +183,52 @@ impl SetupPlan {
             links: (0..).zip(links).map(|(id, link)| LinkPlan::new(&names, id, link)).collect(),
             key_from: None,
             files: Vec::new(),
+            restores: None,
             notes: notes(nodes.len(), links.len(), options.two_node)
                 .into_iter()
                 .map(str::to_owned)
-                .chain(name_note(&options.name, nodes))
+                .chain(name_note(options.name(), nodes))
+                .chain(sharing_notes(nodes))
                 .collect(),
             timeout: timeout.unwrap_or(options.asked_timeout()),
             config,
+        }
+    }
+
+    /// For a file that exists already. `nodes` are in its order.
+    pub(super) fn of_file(config: &Config, text: String, nodes: &[NodeFacts]) -> Self {
+        let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
+        let link_plan = |(index, link): (usize, &ringbeat_config::Link)| {
+            let mut planned: PlannedLink = PlannedLink::of_config(config, index).unwrap_or_default();
+            for (address, node) in planned.addresses.iter_mut().zip(nodes) {
+                let found = address
+                    .as_ref()
+                    .and_then(|wanted| node.addresses.iter().find(|own| own.ip() == wanted.ip()));
+                *address = found.cloned().or(address.take());
+            }
+            planned.udp_ports = Some([link.port(), config.ring().port_on(link.id())]);
+            LinkPlan::new(&names, link.id(), &planned)
+        };
+        let timeout: Duration =
+            config.links().iter().map(|link| link.timing().timeout()).max().unwrap_or_default();
+        let node_plan = |(entry, node): (&ringbeat_config::Node, &NodeFacts)| {
+            NodePlan::new(entry.id().into(), node, NodeAction::needed(node))
+        };
+        Self {
+            cluster: config.cluster().name().to_owned(),
+            timing: if config.has_default_timing() {
+                "chosen by the daemons".to_owned()
+            } else {
+                format!("timeout {} ms", timeout.as_millis())
+            },
+            nodes: config.nodes().iter().zip(nodes).map(node_plan).collect(),
+            links: config.links().iter().enumerate().map(link_plan).collect(),
+            key_from: None,
+            files: Vec::new(),
+            restores: None,
+            notes: sharing_notes(nodes).collect(),
+            timeout,
+            config: text,
         }
     }
 
@@ -195,8 +250,9 @@ impl SetupPlan {
     pub(super) fn render(&self, screen: Screen) -> String {
         let mut nodes = Table::new([Column::Right("ID"), Column::Left("NODE"), Column::Left("SSH")]);
         for node in &self.nodes {
+            let name: String = node.name.clone() + if node.witness { " (witness)" } else { "" };
             nodes.push(
-                [&node.id.to_string(), &node.name, node.ssh.as_deref().unwrap_or("(local)")].map(Cell::from),
+                [&node.id.to_string(), &name, node.ssh.as_deref().unwrap_or("(local)")].map(Cell::from),
             );
         }
         let key = self.key_from.as_ref().map_or("new".to_owned(), |from| format!("existing, from {from}"));
@@ -222,14 +278,27 @@ impl SetupPlan {
     }
 
     fn changes(&self) -> Vec<String> {
-        use NodeAction::{Enable, SetStart, Start, WriteConfig, WriteKey};
-        let on_nodes = [WriteKey, WriteConfig, SetStart, Enable, Start].into_iter().filter_map(|action| {
-            let nodes = self.nodes.iter().filter(|node| node.actions.contains(&action));
-            let names: Vec<&str> = nodes.map(|node| node.name.as_str()).collect();
-            (!names.is_empty()).then(|| format!("{} on {}", action.describe(), names.join(", ")))
+        let mut steps: BTreeMap<&(NodeAction, String), Vec<&str>> = BTreeMap::new();
+        for node in &self.nodes {
+            for step in &node.steps {
+                steps.entry(step).or_default().push(&node.name);
+            }
+        }
+        let on_nodes = steps.into_iter().map(|((_, step), names)| format!("{step} on {}", names.join(", ")));
+        let restore = self.restores.iter().map(|path| {
+            format!("restore the cluster configuration of {}, which starts its resources", path.display())
         });
-        self.files.iter().map(|file| format!("write {}", file.display())).chain(on_nodes).collect()
+        self.files
+            .iter()
+            .map(|file| format!("write {}", file.display()))
+            .chain(on_nodes)
+            .chain(restore)
+            .collect()
     }
+}
+
+fn sharing_notes(nodes: &[NodeFacts]) -> impl Iterator<Item = String> {
+    nodes.iter().filter_map(|node| sharing_note(&node.instance, &node.name))
 }
 
 fn notes(nodes: usize, links: usize, two_node: bool) -> Vec<&'static str> {

@@ -62,6 +62,7 @@ pub(super) fn plan(
             peer: peer.map(|peer| address(base, ids[peer]).addr()),
         };
         PlannedLink {
+            udp_ports: None,
             addresses: link.ports.iter().zip(ids).map(own).collect(),
             ports: link.ports.iter().map(|ports| ports.iter().map(port).collect()).collect(),
             shape: Some(link.shape()),

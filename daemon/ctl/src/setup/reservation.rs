@@ -19,6 +19,10 @@ pub(super) fn reserve(shell: &mut NodeShell, config: &Config, node: &str) -> Res
 }
 
 pub(super) fn release(shell: &mut NodeShell) -> Result<(), SetupError> {
+    // The files are those of the machine's main daemon.
+    if shell.instance.is_shared() {
+        return Ok(());
+    }
     let script: String = format!(
         "if [ -e {NETWORK_MANAGER_FILE} ] || [ -e {NETWORKD_FILE} ]; then ringbeatd --release-ports; fi"
     );

@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::error::{ErrorKind, SetupError};
+use super::instance::DaemonInstance;
 use super::options::SshTarget;
 
 const ROOT_SHELL: &str = r#"if [ "$(id -u)" = 0 ]; then exec sh; else exec sudo -n sh; fi"#;
@@ -38,6 +39,8 @@ pub(super) struct ScriptOutput {
 pub(super) struct NodeShell {
     pub(super) target: SshTarget,
     pub(super) is_local: bool,
+    /// The daemon that `ringbeat` asks in this shell.
+    pub(super) instance: DaemonInstance,
     child: Child,
     stdout: Receiver<String>,
     stderr: Receiver<String>,
@@ -58,6 +61,13 @@ impl NodeShell {
             command.args(["-c", r#"trap '' INT HUP; exec "$0" "$@""#, program]);
             command
         })
+    }
+
+    /// A further root shell for the same daemon.
+    pub(super) fn reopen(&self) -> Result<Self, SetupError> {
+        let mut shell: Self = Self::open(&self.target, self.is_local, true)?;
+        shell.instance = self.instance.clone();
+        Ok(shell)
     }
 
     fn spawn(
@@ -83,7 +93,8 @@ impl NodeShell {
             SetupError::new(ErrorKind::Unreachable, message, format!("install {program} on this machine"))
         })?;
         let (stdout, stderr) = (read_lines(child.stdout.take()), read_lines(child.stderr.take()));
-        let mut shell = Self { target: target.clone(), is_local, child, stdout, stderr };
+        let mut shell =
+            Self { target: target.clone(), is_local, instance: DaemonInstance::Main, child, stdout, stderr };
         // An empty script also consumes whatever the login scripts print.
         shell.run(LOG_IN, ":", if can_prompt { PROMPT_TIMEOUT } else { STEP_TIMEOUT })?;
         Ok(shell)
@@ -96,8 +107,13 @@ impl NodeShell {
         script: &str,
         timeout: Duration,
     ) -> Result<ScriptOutput, SetupError> {
+        let alias: String = if self.instance.is_shared() {
+            format!("ringbeat() {{ command {} \"$@\"; }}\n", self.instance.command("ringbeat"))
+        } else {
+            String::new()
+        };
         let request = format!(
-            "step() {{\nset -e\nexport LC_ALL=C PATH=\"$PATH:/usr/sbin:/sbin\"\n{script}\n}}\n\
+            "step() {{\nset -e\nexport LC_ALL=C PATH=\"$PATH:/usr/sbin:/sbin\"\n{alias}{script}\n}}\n\
              {{ errors=$(step 2>&1 >&3 3>&- </dev/null); status=$?; }} 3>&1\n\
              printf '\\n%s\\n' {MARKER} \"$status\" {MARKER} \"$errors\" {MARKER}\n"
         );

@@ -1,17 +1,18 @@
 //! Collects the facts about a node that the plan needs. Changes nothing.
 
 use std::net::{IpAddr, ToSocketAddrs};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ringbeat_admin::ports::HostPorts;
-use ringbeat_config::{CONFIG_PATH, Config};
+use ringbeat_config::Config;
 
 use super::addresses::{self, NodeAddress};
 use super::error::{ErrorKind, SetupError};
-use super::files::{self, DEFAULTS_PATH, STATE_PATH};
+use super::files::{self, DEFAULTS_PATH};
+use super::instance::DaemonInstance;
 use super::options::SshTarget;
 use super::shell::NodeShell;
-use crate::arguments::KEY_PATH;
 use crate::table::one_line;
 
 /// Both lookups are optional: they only decide the order of links.
@@ -39,12 +40,25 @@ impl ExistingConfig {
             Err(_) => Self::Unparsable,
         }
     }
+
+    pub(super) fn cluster_name(&self) -> Option<&str> {
+        let Self::Parsed(file) = self else { return None };
+        file.get("cluster")?.get("name")?.as_str()
+    }
+
+    /// Its meaning on a machine with this host name, if it is valid there.
+    pub(super) fn for_host(&self, hostname: &str) -> Option<Config> {
+        let Self::Parsed(file) = self else { return None };
+        Config::parse(&file.to_string(), "", Some(hostname)).ok()
+    }
 }
 
 /// Not `Debug`, because it holds the key.
 #[derive(Default)]
 pub(super) struct NodeFacts {
     pub(super) name: String,
+    /// Its host name does not lead to `name`, so its file needs `cluster.node`.
+    pub(super) has_other_hostname: bool,
     /// The NODE argument, or `None` for this machine.
     pub(super) ssh: Option<String>,
     pub(super) addresses: Vec<NodeAddress>,
@@ -54,6 +68,13 @@ pub(super) struct NodeFacts {
     pub(super) ports: HostPorts,
     pub(super) config: ExistingConfig,
     pub(super) key: Option<Vec<u8>>,
+    pub(super) key_path: String,
+    /// The daemon that the facts are about.
+    pub(super) instance: DaemonInstance,
+    /// It is to be a witness.
+    pub(super) is_witness: bool,
+    /// The further clusters of a witness.
+    pub(super) other_clusters: Vec<Config>,
     pub(super) defaults: Option<Vec<u8>>,
     /// It is a virtual machine, or a container in one.
     pub(super) is_guest: bool,
@@ -80,23 +101,25 @@ pub(super) fn network(shell: &mut NodeShell) -> Result<NodeFacts, SetupError> {
             .unwrap_or_default(),
         is_guest: shell.check("detect a virtual machine", IS_GUEST)?.trim() == "guest",
         ports: super::wiring::list_ports(shell)?.unwrap_or_default(),
-        config: ExistingConfig::parse(files::read(shell, CONFIG_PATH)?.as_deref()),
+        config: ExistingConfig::parse(files::read(shell, &shell.instance.config_path())?.as_deref()),
+        instance: shell.instance.clone(),
         ..NodeFacts::default()
     })
 }
 
-/// As [`network`], and the state of the installation. Needs root.
-pub(super) fn installation(shell: &mut NodeShell) -> Result<NodeFacts, SetupError> {
+/// As [`network`], and the state of the installation. `authkey` is the key's path in the cluster's file. Needs root.
+pub(super) fn installation(shell: &mut NodeShell, authkey: &Path) -> Result<NodeFacts, SetupError> {
+    let (unit, key_path): (String, String) = (shell.instance.unit(), shell.instance.key_path(authkey));
     let script = format!(
         r#"for program in ringbeatd ringbeat systemctl; do
     command -v $program >/dev/null || {{ echo missing $program; exit; }}
 done
-if systemctl is-enabled --quiet ringbeatd; then echo enabled; fi
-if systemctl is-active --quiet ringbeatd; then echo running; fi
+if systemctl is-enabled --quiet {unit}; then echo enabled; fi
+if systemctl is-active --quiet {unit}; then echo running; fi
 if ls -A {} 2>/dev/null | grep -qvxF -e lock -e lost+found; then echo state; fi
 if [ -e {}.removed ]; then echo removed; fi"#,
-        files::shell_path(STATE_PATH),
-        files::shell_path(CONFIG_PATH)
+        files::shell_path(&shell.instance.state_path()),
+        files::shell_path(&shell.instance.config_path())
     );
     let report = shell.check("check the installation", &script)?;
     if let Some(program) = report.trim().strip_prefix("missing ") {
@@ -106,7 +129,8 @@ if [ -e {}.removed ]; then echo removed; fi"#,
     }
     let reports = |word: &str| report.lines().any(|line| line == word);
     Ok(NodeFacts {
-        key: files::read(shell, KEY_PATH)?,
+        key: files::read(shell, &key_path)?,
+        key_path,
         defaults: files::read(shell, DEFAULTS_PATH)?,
         has_state: reports("state"),
         was_removed: reports("removed"),
@@ -114,6 +138,23 @@ if [ -e {}.removed ]; then echo removed; fi"#,
         is_running: reports("running"),
         ..network(shell)?
     })
+}
+
+/// As [`installation`], for a witness of `cluster`. Its machine may serve other clusters.
+pub(super) fn witness(shell: &mut NodeShell, cluster: &str, authkey: &Path) -> Result<NodeFacts, SetupError> {
+    let other_clusters: Vec<Config> = super::instance::select(shell, cluster)?;
+    let mut facts: NodeFacts = installation(shell, authkey)?;
+    // The reservation of ports is one for the whole machine.
+    if facts.instance.is_shared() {
+        facts.ports = HostPorts::default();
+    }
+    Ok(NodeFacts { is_witness: true, other_clusters, ..facts })
+}
+
+/// Unlike [`NodeFacts::addresses`], these include the addresses on lo, which a routed link may use.
+pub(super) fn all_addresses(shell: &mut NodeShell) -> Result<Vec<IpAddr>, SetupError> {
+    let listing: String = shell.check("list addresses", "ip -br address")?;
+    Ok(listing.split_whitespace().filter_map(|word| word.split('/').next()?.parse().ok()).collect())
 }
 
 /// Whether the target is the machine that runs this command.

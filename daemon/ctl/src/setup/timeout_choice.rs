@@ -24,8 +24,11 @@ impl TimeoutChoice {
     pub(super) fn new(options: &SetupOptions, nodes: &[NodeFacts], links: &[PlannedLink]) -> Self {
         let bond = bonds::slowest(nodes, links)
             .filter(|bond| options.asked_timeout().as_millis() < bond.timeout_ms().into());
-        let guests: Vec<&str> =
-            nodes.iter().filter(|node| node.is_guest).map(|node| node.name.as_str()).collect();
+        let guests: Vec<&str> = nodes
+            .iter()
+            .filter(|node| node.is_guest && !node.is_witness)
+            .map(|node| node.name.as_str())
+            .collect();
         let is_named: bool = options.timeout.is_some() || options.profile.is_some();
         let for_bond: Option<Duration> = bond.as_ref().map(bonds::timeout);
         let (guest, longest): (Timing, Timing) = (Profile::Guest.into(), Timing::dividing(LONGEST_TIMEOUT));
@@ -53,7 +56,7 @@ impl TimeoutChoice {
         let timeout: Duration = timing.map_or(options.asked_timeout(), Timing::timeout);
         let mut notes: Vec<String> = Vec::new();
         if timing == Some(guest) {
-            notes.push(guest_note(&guests, nodes.len()));
+            notes.push(guest_note(&guests, nodes.iter().filter(|node| !node.is_witness).count()));
         }
         if let Some(bond) = bond {
             let is_covered: bool = timeout.as_millis() >= bond.timeout_ms().into();

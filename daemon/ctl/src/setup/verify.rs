@@ -15,6 +15,7 @@ use super::install::with_journal;
 use super::plan::SetupPlan;
 use super::shell::{NodeShell, STEP_TIMEOUT, on_all};
 use crate::operation::OperationChannel;
+use crate::output::Output;
 use crate::poll;
 use crate::table::{Screen, Tone, one_line};
 
@@ -170,7 +171,8 @@ fn node_problem(shell: &mut NodeShell, nodes: usize) -> Result<Option<String>, S
     if let Ok(status) = query::<NodeStatus>(shell, "status")? {
         return Ok(status.problem(nodes));
     }
-    let unit = shell.check("query systemd", "systemctl is-active ringbeatd || :")?;
+    let unit =
+        shell.check("query systemd", &format!("systemctl is-active {} || :", shell.instance.unit()))?;
     if matches!(unit.trim(), "failed" | "inactive") {
         let error = shell.error("join the cluster: ringbeatd has exited");
         return Err(with_journal(shell, error));
@@ -186,7 +188,12 @@ fn unheard_peers(shell: &mut NodeShell) -> Result<Option<String>, SetupError> {
 }
 
 /// The findings of all nodes. A finding that several nodes report is listed once.
-pub(super) fn doctor(shells: &mut [NodeShell], plan: &SetupPlan) -> Result<Vec<DoctorResult>, SetupError> {
+pub(super) fn doctor(
+    output: Output,
+    shells: &mut [NodeShell],
+    plan: &SetupPlan,
+) -> Result<Vec<DoctorResult>, SetupError> {
+    output.narrate(|_| "Running ringbeat doctor\n".to_owned());
     let reports: Vec<Vec<DoctorFinding>> = on_all(shells, |_, shell| {
         query(shell, "doctor")?.map_err(|output| shell.error("run `ringbeat doctor`").quoting(&output))
     })?;

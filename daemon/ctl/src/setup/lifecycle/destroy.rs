@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use ringbeat_config::CONFIG_PATH;
 use ringbeat_core::node::state_files::RuntimeFile;
 
 use super::nodes::SelectedNodes;
@@ -41,7 +40,9 @@ fn starts_directory(nodes: &SelectedNodes) -> String {
 /// A daemon that has died, or has stopped in maintenance, leaves resources running.
 pub(super) fn check_stopped(nodes: &mut SelectedNodes) -> Result<(), SetupError> {
     let script = format!("ls {} 2>/dev/null | sed -n 's/[.]toml$//p'", starts_directory(nodes));
-    for (shell, name) in nodes.shells.iter_mut().zip(&nodes.names) {
+    for (shell, name) in
+        nodes.shells.iter_mut().zip(&nodes.names).filter(|(shell, _)| !shell.instance.is_shared())
+    {
         let running = shell.check("list the running resources", &script)?;
         if !running.trim().is_empty() {
             let help = "nothing was deleted; start the cluster and let it stop them, or stop them yourself and add --force";
@@ -57,21 +58,28 @@ pub(super) fn check_stopped(nodes: &mut SelectedNodes) -> Result<(), SetupError>
 }
 
 pub(super) fn delete_files(output: Output, nodes: &mut SelectedNodes) -> Result<(), SetupError> {
-    let [config, key, state] = [CONFIG_PATH, KEY_PATH, STATE_PATH].map(shell_path);
     let starts = starts_directory(nodes);
-    // The pins are found through the configuration, so that goes last.
-    let clear_pins = if nodes.config.is_some() { "ringbeatd --clear-pins" } else { "" };
-    let script = format!(
-        "if ringbeat peers >/dev/null 2>&1; then echo 'ringbeatd still runs, outside systemd' >&2; exit 1; fi
-systemctl disable ringbeatd
-{clear_pins}
-rm -f {starts}/*.toml
-if [ -d {state} ]; then find {state}/ -xdev -mindepth 1 ! -name lost+found -delete; fi
-rm -f {key} {key}.next {key}.former {key}.removed {config}.removed {config}"
-    );
     // After a failure this node must still know the others.
     nodes.shells.sort_by_key(|shell| shell.is_local);
     for shell in &mut nodes.shells {
+        let instance = &shell.instance;
+        let [config, key, state] =
+            [instance.config_path(), instance.key_path(KEY_PATH), instance.state_path()]
+                .map(|path| shell_path(&path));
+        let unit: String = instance.unit();
+        // The pins are found through the configuration, so that goes last.
+        let clear_pins: String =
+            nodes.config.as_ref().map(|_| instance.command("ringbeatd --clear-pins")).unwrap_or_default();
+        let clear_starts: String =
+            if instance.is_shared() { String::new() } else { format!("rm -f {starts}/*.toml") };
+        let script = format!(
+            "if ringbeat peers >/dev/null 2>&1; then echo 'ringbeatd still runs, outside systemd' >&2; exit 1; fi
+systemctl disable {unit}
+{clear_pins}
+{clear_starts}
+if [ -d {state} ]; then find {state}/ -xdev -mindepth 1 ! -name lost+found -delete; fi
+rm -f {key} {key}.next {key}.former {key}.removed {config}.removed {config}"
+        );
         reservation::release(shell)?;
         shell.check("delete the cluster's files", &script)?;
     }

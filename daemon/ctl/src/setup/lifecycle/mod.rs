@@ -13,6 +13,7 @@ use ringbeat_config::CONFIG_PATH;
 use serde_json::json;
 
 pub(super) use self::nodes::SelectedNodes;
+pub(super) use self::stop::check_quorum_without;
 use super::error::{ErrorKind, SetupError};
 use crate::arguments::Arguments;
 use crate::exit::Exit;

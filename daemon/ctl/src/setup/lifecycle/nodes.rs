@@ -1,16 +1,16 @@
 //! Logs in to the selected nodes, and checks that each belongs to this cluster. Changes nothing.
 
-use ringbeat_config::{CONFIG_PATH, Config};
+use ringbeat_config::{CONFIG_PATH, Config, Node};
 use ringbeat_control::QuorumReport;
 
 use super::{LifecycleVerb, NodeSelection};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::setup::error::{ErrorKind, SetupError};
-use crate::setup::files;
 use crate::setup::shell::NodeShell;
 use crate::setup::survey::ExistingConfig;
 use crate::setup::verify::query;
+use crate::setup::{files, instance};
 
 /// In the order of their ids, with witnesses last. Never empty.
 pub(in crate::setup) struct SelectedNodes {
@@ -61,9 +61,9 @@ impl SelectedNodes {
             if !(selection.all || is_local && is_own || selection.names.iter().any(|it| it == name)) {
                 continue;
             }
-            let shell = local.take_if(|_| is_own).map_or_else(|| log_in(selection, name, &config), Ok);
+            let shell = local.take_if(|_| is_own).map_or_else(|| log_in(selection, node, &config), Ok);
             let is_down = quorum.iter().flat_map(|it| &it.nodes).any(|it| it.name == name && !it.member);
-            // A witness may be one of several instances on a shared host, and runs no resources.
+            // A witness runs no resources.
             let is_optional = node.witness() || is_down && matches!(verb, LifecycleVerb::Stop { .. });
             match shell {
                 Err(error) if selection.all && is_optional => output.warn(&format!("skipping {error}")),
@@ -100,9 +100,13 @@ fn open(target: &str, is_local: bool) -> Result<NodeShell, SetupError> {
     Ok(shell)
 }
 
-fn log_in(selection: &NodeSelection, name: &str, own: &Config) -> Result<NodeShell, SetupError> {
+fn log_in(selection: &NodeSelection, node: &Node, own: &Config) -> Result<NodeShell, SetupError> {
+    let name: &str = node.name();
     let target = selection.user.as_ref().map_or_else(|| name.to_owned(), |user| format!("{user}@{name}"));
     let mut shell = open(&target, false)?;
+    if node.witness() {
+        instance::select(&mut shell, own.cluster().name())?;
+    }
     let config = read_config(&mut shell)?.ok_or_else(|| unconfigured(name))?;
     let (node, cluster) = (config.own().name(), config.cluster().name());
     if (node, cluster) == (name, own.cluster().name()) {
@@ -117,14 +121,15 @@ fn log_in(selection: &NodeSelection, name: &str, own: &Config) -> Result<NodeShe
 }
 
 fn read_config(shell: &mut NodeShell) -> Result<Option<Config>, SetupError> {
-    let contents = files::read(shell, CONFIG_PATH)?.unwrap_or_default();
+    let path: String = shell.instance.config_path();
+    let contents = files::read(shell, &path)?.unwrap_or_default();
     if ExistingConfig::parse(Some(&contents)) == ExistingConfig::Placeholder {
         return Ok(None);
     }
     let hostname = shell.check("read the host name", "uname -n")?;
-    Config::parse(&String::from_utf8_lossy(&contents), CONFIG_PATH, Some(hostname.trim()))
+    Config::parse(&String::from_utf8_lossy(&contents), &path, Some(hostname.trim()))
         .map(Some)
-        .map_err(|error| shell.error(&format!("read {CONFIG_PATH}")).quoting(&error.to_string()))
+        .map_err(|error| shell.error(&format!("read {path}")).quoting(&error.to_string()))
 }
 
 fn unconfigured(name: &str) -> SetupError {

@@ -13,7 +13,7 @@ use super::nodes::SelectedNodes;
 use crate::operation::{self, OperationChannel};
 use crate::output::Output;
 use crate::setup::error::{ErrorKind, SetupError};
-use crate::setup::install::STOP_TIMEOUT;
+use crate::setup::install;
 use crate::setup::shell::{NodeShell, on_all};
 use crate::setup::verify::{ask, query};
 
@@ -43,11 +43,7 @@ pub(super) fn run(
     output.narrate(|_| format!("Stopping {}\n", nodes.names.join(", ")));
     let (last, others) = nodes.shells.split_at_mut(1);
     for shells in [others, last] {
-        on_all(shells, |_, shell| {
-            let task = "stop ringbeatd";
-            let stopped = shell.run(task, "systemctl stop ringbeatd", STOP_TIMEOUT)?;
-            if stopped.succeeded { Ok(()) } else { Err(shell.error(task).quoting(&stopped.stderr)) }
-        })?;
+        on_all(shells, |_, shell| install::stop(shell))?;
     }
     Ok(())
 }
@@ -69,15 +65,10 @@ fn prepare(output: Output, nodes: &mut SelectedNodes, wait: Span) -> Result<(), 
     let members = quorum.nodes.iter().filter(|node| node.member);
     let (leaving, staying): (Vec<_>, Vec<_>) = members.partition(|node| nodes.names.contains(&node.name));
     if staying.iter().any(|node| !nodes.is_witness(&node.name)) {
-        let votes = quorum.total_votes.saturating_sub(leaving.iter().map(|node| node.votes).sum());
-        if votes < quorum.quorum && !leaves_sole_survivor(&mut nodes.shells[index], &quorum, votes)? {
-            let message = format!(
-                "the remaining nodes would lose quorum, with {votes} of {} votes needed",
-                quorum.quorum
-            );
-            let help = "nothing was changed; use --all for the whole cluster, or add --force";
-            return Err(SetupError::new(ErrorKind::Refused, message, help));
-        }
+        check_quorum_without(&mut nodes.shells[index], &quorum, &nodes.names).map_err(|mut error| {
+            error.help.push_str("; use --all for the whole cluster, or add --force");
+            error
+        })?;
         warn_of_stranded(output, &mut nodes.shells[index], &nodes.names)?;
     } else if leaving.iter().filter(|node| !nodes.is_witness(&node.name)).count() > 1 {
         let runs_resources =
@@ -86,6 +77,22 @@ fn prepare(output: Output, nodes: &mut SelectedNodes, wait: Span) -> Result<(), 
         stop_resources(output, &mut nodes.shells[index], wait)?;
     }
     Ok(())
+}
+
+/// Refuses a clean shutdown of these nodes if the others would lose quorum. `quorum` is the report of the shell's node.
+pub(in crate::setup) fn check_quorum_without(
+    shell: &mut NodeShell,
+    quorum: &QuorumReport,
+    names: &[String],
+) -> Result<(), SetupError> {
+    let leaving = quorum.nodes.iter().filter(|node| node.member && names.contains(&node.name));
+    let votes: u32 = quorum.total_votes.saturating_sub(leaving.map(|node| node.votes).sum());
+    if votes >= quorum.quorum || leaves_sole_survivor(shell, quorum, votes)? {
+        return Ok(());
+    }
+    let message: String =
+        format!("the remaining nodes would lose quorum, with {votes} of {} votes needed", quorum.quorum);
+    Err(SetupError::new(ErrorKind::Refused, message, "nothing was changed"))
 }
 
 /// Whether one node of a pair remains, and keeps quorum once its peer has shut down cleanly.

@@ -18,15 +18,14 @@ use super::super::survey::{self, NodeFacts};
 use super::super::verify::ask;
 use super::super::wiring::{self, Cabling, Consent};
 use super::super::{confirm, plan as setup_plan, port_links};
+use super::all_files;
 use super::link_edit::{self, NewLink};
-use super::member::Member;
+use super::member::{self, Member};
 use super::options::CommonOptions;
 use super::plan::refusal;
-use super::{POLL_INTERVAL, all_files};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::poll;
 use crate::table::one_line;
 
 #[derive(Debug, Args)]
@@ -155,7 +154,8 @@ fn find_links(
         let is_taken =
             |name: &str| links.iter().any(|link| link.interface.split(',').any(|used| used == name));
         facts.addresses.retain(|address| !is_taken(&address.interface));
-        facts.ports.ports.retain(|port| !is_taken(&port.name));
+        // The reservation of ports is one for the whole machine.
+        facts.ports.ports.retain(|port| !is_taken(&port.name) && !facts.instance.is_shared());
         Ok(facts)
     })?;
     let consent: Consent = Consent::of(options.common.yes, options.common.check);
@@ -196,20 +196,17 @@ fn wait(
     common: &CommonOptions,
 ) -> Result<(), SetupError> {
     output.narrate(|_| "Waiting for heartbeats on the new links\n".to_owned());
-    let mut problems: String = String::new();
-    let is_up: bool = poll::until::<SetupError>(common.wait.0, POLL_INTERVAL, || {
-        problems.clear();
-        for member in members.iter_mut() {
-            let links: Vec<LinkReport> = ask(&mut member.shell, "link")?;
-            for link in links.iter().filter(|link| ids.contains(&link.id)) {
-                for peer in link.peers.iter().filter(|peer| peer.state != EdgeState::Up) {
-                    problems += &format!("{} does not hear {} on link {}\n", member.name, peer.name, link.id);
-                }
-            }
+    let problems: String = member::wait_for_all(members, common.wait.0, |member| {
+        let mut unheard: Vec<String> = Vec::new();
+        for link in
+            ask::<Vec<LinkReport>>(&mut member.shell, "link")?.iter().filter(|link| ids.contains(&link.id))
+        {
+            let silent = link.peers.iter().filter(|peer| peer.state != EdgeState::Up);
+            unheard.extend(silent.map(|peer| format!("it does not hear {} on link {}", peer.name, link.id)));
         }
-        Ok(problems.is_empty())
+        Ok(unheard)
     })?;
-    if is_up {
+    if problems.is_empty() {
         return Ok(());
     }
     let message: String =

@@ -6,10 +6,10 @@ use ringbeat_config::{CONFIG_PATH, Config};
 use super::super::error::{ErrorKind, SetupError};
 use super::super::reservation;
 use super::super::shell::NodeShell;
+use super::login::{local_shell, log_in};
 use super::member::Member;
 use super::options::CommonOptions;
 use super::plan::refusal;
-use super::{checked_host, connect, local_shell, usage};
 use crate::output::Output;
 
 /// All nodes in the order of their ids, and the position of this one. `may_differ` accepts the keys that the command changes.
@@ -29,8 +29,13 @@ pub(super) fn survey_others(
     may_differ: fn(&str) -> bool,
 ) -> Result<(Vec<Member>, usize), SetupError> {
     let others = own.config.nodes().iter().filter(|node| node.id() != own.config.own().id()).map(|node| {
-        let shell: NodeShell = connect(output, &common.login(node.name()).map_err(usage)?)?;
-        let member: Member = Member::survey_during(checked_host(shell, node.name())?, may_differ)?;
+        let shell: NodeShell = log_in(
+            output,
+            common.user.as_deref(),
+            own.config.cluster().name(),
+            (node.name(), node.witness()),
+        )?;
+        let member: Member = Member::survey_during(shell, may_differ)?;
         let names = |config: &Config| {
             config.nodes().iter().map(|node| (node.id(), node.name().to_owned())).collect::<Vec<_>>()
         };

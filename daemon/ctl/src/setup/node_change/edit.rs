@@ -1,9 +1,8 @@
 //! Changes the node list in the text of a ringbeat.toml, and keeps its comments. Pure, and a second edit changes nothing.
 
-use ringbeat_config::{Config, Link, Port};
+use ringbeat_config::{Config, Port};
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, RawString, Table, TableLike, Value, value};
 
-use super::super::addresses::NodeAddress;
 use super::super::port_links::toml_value;
 
 /// A `[[node]]` table.
@@ -24,6 +23,8 @@ pub(super) struct NodeListEdit {
     pub(super) remove: Vec<u8>,
     /// The entries to add. For an id that exists, only the addresses and ports are set.
     pub(super) add: Vec<NodeEntry>,
+    /// The keys that no longer hold for all nodes of a link, each with the link's id.
+    pub(super) unset_link_keys: Vec<(u8, &'static str)>,
 }
 
 impl NodeListEdit {
@@ -38,6 +39,11 @@ impl NodeListEdit {
         self.add.iter().for_each(|entry| add_entry(&mut nodes, entry, config));
         let count = nodes.len();
         file.insert("node", Item::ArrayOfTables(nodes));
+        for (id, key) in &self.unset_link_keys {
+            let links = file.get_mut("link").and_then(Item::as_array_of_tables_mut);
+            let link = links.and_then(|links| links.iter_mut().find(|table| has_id(table, *id)));
+            link.ok_or("its links are not [[link]] tables")?.remove(key);
+        }
         if let Some(quorum) = file.get_mut("quorum").and_then(Item::as_table_like_mut) {
             if count > 2 && config.quorum().two_node {
                 quorum.remove("two_node");
@@ -94,11 +100,11 @@ impl NodeListEdit {
     }
 }
 
-/// The file for another node: `cluster.node`, if it is set, names that one.
-pub(super) fn for_node(text: &str, name: &str) -> String {
+/// The file for another node: `cluster.node` names that one, if the key is set or `needs_name`.
+pub(in crate::setup) fn for_node(text: &str, name: &str, needs_name: bool) -> String {
     let Ok(mut file) = text.parse::<DocumentMut>() else { return text.to_owned() };
     if let Some(cluster) = file.get_mut("cluster").and_then(Item::as_table_like_mut)
-        && cluster.contains_key("node")
+        && (needs_name || cluster.contains_key("node"))
     {
         set(cluster, "node", name.into());
     }
@@ -142,7 +148,7 @@ fn add_entry(nodes: &mut ArrayOfTables, entry: &NodeEntry, config: &Config) {
 }
 
 /// Sets a value, and keeps the comment behind it.
-pub(super) fn set(table: &mut dyn TableLike, key: &str, mut new: Value) {
+pub(in crate::setup) fn set(table: &mut dyn TableLike, key: &str, mut new: Value) {
     match table.get_mut(key).and_then(Item::as_value_mut) {
         Some(old) => {
             *new.decor_mut() = old.decor().clone();
@@ -150,21 +156,6 @@ pub(super) fn set(table: &mut dyn TableLike, key: &str, mut new: Value) {
         }
         None => drop(table.insert(key, Item::Value(new))),
     }
-}
-
-/// A machine's address on the link at `index`: in its network, else in a subnet with another node, else on its interface.
-pub(super) fn address_on(config: &Config, index: usize, link: &Link, own: &[NodeAddress]) -> Option<String> {
-    let peers: Vec<_> = config.nodes().iter().filter_map(|node| node.address_on(index).ip()).collect();
-    let is_floating = |it: &NodeAddress| config.services().iter().any(|service| service.address() == it.ip());
-    let mut fitting = own.iter().filter(|it| {
-        link.interface().is_none_or(|name| name == it.interface)
-            && link.network().is_none_or(|network| network.contains(&it.ip()))
-            && peers.iter().all(|peer| peer.is_ipv4() == it.ip().is_ipv4())
-            && !is_floating(it)
-    });
-    let near = fitting.clone().find(|it| peers.iter().any(|peer| it.cidr.contains(peer)));
-    let is_specific = link.network().is_some() || link.interface().is_some();
-    near.or_else(|| fitting.next().filter(|_| is_specific)).map(|it| it.ip().to_string())
 }
 
 #[cfg(test)]
@@ -181,7 +172,11 @@ mod tests {
     }
 
     fn edited(text: &str, remove: &[u8], add: &[u8]) -> String {
-        let edit = NodeListEdit { remove: remove.to_vec(), add: add.iter().copied().map(entry).collect() };
+        let edit = NodeListEdit {
+            remove: remove.to_vec(),
+            add: add.iter().copied().map(entry).collect(),
+            ..NodeListEdit::default()
+        };
         let once = edit.apply(text, &parse(text), 2).unwrap();
         assert_eq!(edit.apply(&once, &parse(&once), 2).unwrap(), once);
         once
@@ -219,7 +214,10 @@ mod tests {
 
     #[test]
     fn a_new_node_gets_its_own_name() {
-        assert_eq!(for_node("[cluster]\nnode = 'n1' # own\n", "n4"), "[cluster]\nnode = \"n4\" # own\n");
-        assert_eq!(for_node(Config::example(), "n4"), Config::example());
+        assert_eq!(
+            for_node("[cluster]\nnode = 'n1' # own\n", "n4", false),
+            "[cluster]\nnode = \"n4\" # own\n"
+        );
+        assert_eq!(for_node(Config::example(), "n4", false), Config::example());
     }
 }

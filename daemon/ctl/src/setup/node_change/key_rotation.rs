@@ -2,6 +2,7 @@
 //!
 //! The nodes' key files are the only state. No node uses a key before all accept it, so they show how far an interrupted run has come.
 
+use std::path::Path;
 use std::time::Duration;
 
 use ringbeat_config::Config;
@@ -60,7 +61,8 @@ struct RotationReport {
 pub(crate) fn run(output: Output, options: &CommonOptions) -> Result<(), Failure> {
     let (mut members, own): (Vec<Member>, usize) = all_files::survey(output, options, |_| true)?;
     let config: Config = members[own].config.clone();
-    if let Some(other) = members.iter().find(|it| it.config.cluster().authkey() != config.cluster().authkey())
+    if let Some(other) =
+        members.iter().find(|it| it.config.cluster().authkey() != Path::new(&key_path(&it.shell, &config)))
     {
         let help: &str = "use `ringbeat key add`, `key use` and `key drop` on every node";
         return Err(refusal(format!("{} has its key in another file", other.name), help).into());
@@ -126,16 +128,18 @@ fn rotate(
     config: &Config,
     timeout: Duration,
 ) -> Result<(), SetupError> {
-    let in_use: String = config.cluster().authkey().display().to_string();
     let key: Option<Vec<u8>> = match RotationPhase::of(&survey(shells)?) {
-        RotationPhase::Idle => Some(new_key(shells[0], &in_use)?),
-        RotationPhase::Adding(position) => Some(read_key(shells[position], &format!("{in_use}.next"))?),
+        RotationPhase::Idle => Some(new_key(shells[0], config)?),
+        RotationPhase::Adding(position) => {
+            let next: String = key_path(shells[position], config) + ".next";
+            Some(read_key(shells[position], &next)?)
+        }
         RotationPhase::Switching => None,
     };
     if let Some(key) = key {
         output.narrate(|_| "Step 1: adding the new key\n".to_owned());
         for shell in shells.iter_mut() {
-            add_key(shell, &in_use, &key)?;
+            add_key(shell, config, &key)?;
         }
     }
 
@@ -158,8 +162,8 @@ fn rotate(
     Ok(())
 }
 
-fn new_key(shell: &mut NodeShell, in_use: &str) -> Result<Vec<u8>, SetupError> {
-    let copy: String = copy_of(in_use);
+fn new_key(shell: &mut NodeShell, config: &Config) -> Result<Vec<u8>, SetupError> {
+    let copy: String = copy_path(shell, config);
     shell.check("create a key", &format!("rm -f {0}; ringbeat keygen --path {0}", shell_path(&copy)))?;
     read_key(shell, &copy)
 }
@@ -168,8 +172,8 @@ fn read_key(shell: &mut NodeShell, path: &str) -> Result<Vec<u8>, SetupError> {
     files::read(shell, path)?.ok_or_else(|| shell.error(&format!("find {path}")))
 }
 
-fn add_key(shell: &mut NodeShell, in_use: &str, key: &[u8]) -> Result<(), SetupError> {
-    let copy: String = copy_of(in_use);
+fn add_key(shell: &mut NodeShell, config: &Config, key: &[u8]) -> Result<(), SetupError> {
+    let copy: String = copy_path(shell, config);
     let file: String = shell_path(&copy);
     shell.check("delete an unused key", &format!("rm -f {file}"))?;
     files::write(shell, &copy, key, WriteMode::Create { permissions: 0o400 })?;
@@ -178,9 +182,14 @@ fn add_key(shell: &mut NodeShell, in_use: &str, key: &[u8]) -> Result<(), SetupE
     added.map(drop)
 }
 
+/// The file of the key in use.
+fn key_path(shell: &NodeShell, config: &Config) -> String {
+    shell.instance.key_path(config.cluster().authkey())
+}
+
 /// The file from which `key add` reads.
-fn copy_of(in_use: &str) -> String {
-    format!("{in_use}.to_come")
+fn copy_path(shell: &NodeShell, config: &Config) -> String {
+    key_path(shell, config) + ".to_come"
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringbeat_config::{CONFIG_PATH, Config, Profile};
+use ringbeat_config::{Config, Profile};
 use ringbeat_control::{QuorumReport, ReloadReport, Status, StoreState, code};
 use ringbeat_policy::desired::Desired;
 use serde::Deserialize;
@@ -10,13 +10,17 @@ use serde::Deserialize;
 use super::super::error::{ErrorKind, SetupError};
 use super::super::files::{self, WriteMode};
 use super::super::install::{STOP_TIMEOUT, with_journal};
-use super::super::reservation;
 use super::super::shell::NodeShell;
+use super::super::survey::ExistingConfig;
 use super::super::verify::{ask, failure, query};
+use super::edit;
+use super::login::hostname;
 use crate::poll;
 
 /// For a daemon to finish the previous change, or to learn that a node has left.
 const RELOAD_RETRY_TIME: Duration = Duration::from_secs(5);
+const RENAME_HELP: &str =
+    "if its host name has changed, run `ringbeat cluster replace-node OLD NEW` on another node";
 
 /// A row of `ringbeat node`.
 #[derive(Deserialize)]
@@ -45,7 +49,9 @@ impl Member {
     /// Reads the node's file, which must be the one that its daemon runs with, apart from a change of nodes.
     pub(super) fn survey(shell: NodeShell) -> Result<Self, SetupError> {
         Self::survey_during(shell, |key| {
+            // A link loses these keys for a witness that is elsewhere.
             ["node.", "quorum.", "cluster.version"].iter().any(|prefix| key.starts_with(prefix))
+                || key.starts_with("link.") && (key.ends_with(".network") || key.ends_with(".interface"))
         })
     }
 
@@ -56,13 +62,13 @@ impl Member {
     ) -> Result<Self, SetupError> {
         let target = shell.target.clone();
         let pending: ReloadReport = ask(&mut shell, "reload --check").map_err(|mut error| {
-            error.help = format!("`ringbeat reload --check` must succeed on {target}");
+            error.help = format!("`ringbeat reload --check` must succeed on {target}; {RENAME_HELP}");
             error
         })?;
         check_default_file(&shell, &pending)?;
         if let Some(change) = pending.applied.iter().find(|change| !may_differ(&change.key)) {
             let message =
-                format!("{target}: {} has changed in {CONFIG_PATH} since the last reload", change.key);
+                format!("{target}: {} has changed in {} since the last reload", change.key, pending.file);
             return Err(SetupError::new(
                 ErrorKind::Refused,
                 message,
@@ -74,16 +80,20 @@ impl Member {
 
     /// Reads the node's file, whatever its daemon runs with.
     pub(super) fn read(mut shell: NodeShell) -> Result<Self, SetupError> {
-        let hostname = shell.check("read the host name", "uname -n")?;
-        let text =
-            String::from_utf8_lossy(&files::read(&mut shell, CONFIG_PATH)?.unwrap_or_default()).into_owned();
+        let (hostname, path): (String, String) = (hostname(&mut shell)?, shell.instance.config_path());
+        let text = String::from_utf8_lossy(&files::read(&mut shell, &path)?.unwrap_or_default()).into_owned();
         let parse = |shell: &NodeShell, profile: Profile| {
-            Config::parse_with_default(&text, CONFIG_PATH, Some(hostname.trim()), profile)
-                .map_err(|error| shell.error(&format!("read {CONFIG_PATH}")).quoting(&error.to_string()))
+            Config::parse_with_default(&text, &path, Some(&hostname), profile).map_err(|cause| {
+                let mut error: SetupError = shell.error(&format!("read {path}")).quoting(&cause.to_string());
+                error.help = format!("{}; {RENAME_HELP}", error.help);
+                error
+            })
         };
         let mut config: Config = parse(&shell, Profile::default())?;
         // Without a timeout in the file, the daemon has chosen the profile.
-        if config.has_default_timing() && ask::<Status>(&mut shell, "status")?.pause_wait.is_some() {
+        if config.has_default_timing()
+            && query::<Status>(&mut shell, "status")?.is_ok_and(|status| status.pause_wait.is_some())
+        {
             config = parse(&shell, Profile::Guest)?;
         }
         Ok(Self { name: config.own().name().to_owned(), shell, text, config })
@@ -91,10 +101,11 @@ impl Member {
 
     /// Refuses to go on if the file was edited since the survey.
     pub(super) fn check_unchanged(&mut self) -> Result<(), SetupError> {
-        if files::read(&mut self.shell, CONFIG_PATH)?.as_deref() == Some(self.text.as_bytes()) {
+        let path: String = self.shell.instance.config_path();
+        if files::read(&mut self.shell, &path)?.as_deref() == Some(self.text.as_bytes()) {
             return Ok(());
         }
-        let message = format!("{}: {CONFIG_PATH} was edited while this command ran", self.name);
+        let message = format!("{}: {path} was edited while this command ran", self.name);
         Err(SetupError::new(ErrorKind::Refused, message, "check the file, and run the same command again"))
     }
 
@@ -105,7 +116,8 @@ impl Member {
     }
 
     pub(super) fn write(&mut self, text: &str) -> Result<(), SetupError> {
-        files::write(&mut self.shell, CONFIG_PATH, text.as_bytes(), WriteMode::Replace)
+        let path: String = self.shell.instance.config_path();
+        files::write(&mut self.shell, &path, text.as_bytes(), WriteMode::Replace)
     }
 
     /// Reloads the daemon, or only checks that it could. A refusal for the daemon's state may pass, and is tried again.
@@ -135,9 +147,9 @@ impl Member {
 
 /// Refuses a daemon that runs from another file than the one that these commands edit.
 pub(super) fn check_default_file(shell: &NodeShell, pending: &ReloadReport) -> Result<(), SetupError> {
-    let target = &shell.target;
-    if pending.file != CONFIG_PATH {
-        let message = format!("{target}: ringbeatd runs from {}, not from {CONFIG_PATH}", pending.file);
+    let (target, path) = (&shell.target, shell.instance.config_path());
+    if pending.file != path {
+        let message = format!("{target}: ringbeatd runs from {}, not from {path}", pending.file);
         let help = "edit that file on all nodes and run `ringbeat reload` on each; for a corosync.conf without a \
                         node list, use `ringbeat cluster add` and `remove`";
         return Err(SetupError::new(ErrorKind::Refused, message, help));
@@ -177,6 +189,45 @@ pub(super) fn problem(
     })
 }
 
+/// Polls all members until `problem_of` finds nothing on any. Returns a line for each problem that is left after the timeout.
+pub(super) fn wait_for_all(
+    members: &mut [Member],
+    timeout: Duration,
+    mut problems_of: impl FnMut(&mut Member) -> Result<Vec<String>, SetupError>,
+) -> Result<String, SetupError> {
+    let lines = || {
+        let mut lines: String = String::new();
+        for member in members.iter_mut() {
+            lines.extend(problems_of(member)?.iter().map(|problem| format!("{}: {problem}\n", member.name)));
+        }
+        Ok(lines)
+    };
+    poll::retry_while(timeout, super::POLL_INTERVAL, lines, |lines| {
+        lines.as_ref().is_ok_and(|lines| !lines.is_empty())
+    })
+}
+
+/// The same, until exactly the nodes of `config` vote, and all are in one quorate view.
+pub(super) fn wait_in_force(
+    members: &mut [Member],
+    config: &Config,
+    timeout: Duration,
+) -> Result<String, SetupError> {
+    let names: Vec<&str> = config.nodes().iter().map(ringbeat_config::Node::name).collect();
+    wait_for_all(members, timeout, |member| Ok(Vec::from_iter(problem(&mut member.shell, config, &names)?)))
+}
+
+/// Writes the node's name into its file if its host name no longer leads there. Later steps and runs know the machine by that.
+pub(super) fn pin_name(shell: &mut NodeShell, name: &str) -> Result<(), SetupError> {
+    let path: String = shell.instance.config_path();
+    let Some(contents) = files::read(shell, &path)? else { return Ok(()) };
+    if ExistingConfig::parse(Some(&contents)).for_host(&hostname(shell)?).is_some() {
+        return Ok(());
+    }
+    let text: String = edit::for_node(&String::from_utf8_lossy(&contents), name, true);
+    files::write(shell, &path, text.as_bytes(), WriteMode::Replace)
+}
+
 /// Refuses a former member that has quorum, as in a copy of this cluster.
 pub(super) fn check_idle(shell: &mut NodeShell) -> Result<(), SetupError> {
     if query::<QuorumReport>(shell, "quorum")?.is_ok_and(|quorum| quorum.quorate) {
@@ -194,16 +245,17 @@ pub(super) fn check_idle(shell: &mut NodeShell) -> Result<(), SetupError> {
 /// Shuts a node down cleanly, which moves its resources.
 pub(super) fn stop(shell: &mut NodeShell) -> Result<(), SetupError> {
     let task = "stop ringbeatd";
-    let output = shell.run(task, "systemctl disable --now ringbeatd", STOP_TIMEOUT)?;
+    let output =
+        shell.run(task, &format!("systemctl disable --now {}", shell.instance.unit()), STOP_TIMEOUT)?;
     if output.succeeded { Ok(()) } else { Err(shell.error(task).quoting(&output.stderr)) }
 }
 
 /// Keeps a stopped node from answering heartbeats and from starting again, because its id may be given out anew.
 pub(super) fn retire(shell: &mut NodeShell) -> Result<(), SetupError> {
-    let file = files::shell_path(CONFIG_PATH);
-    let script = format!("if [ -e {file} ]; then ringbeatd --clear-pins; mv -f {file} {file}.removed; fi");
-    shell.check("retire the node", &script)?;
-    reservation::release(shell)
+    let (file, clear_pins) =
+        (files::shell_path(&shell.instance.config_path()), shell.instance.command("ringbeatd --clear-pins"));
+    let script = format!("if [ -e {file} ]; then {clear_pins}; mv -f {file} {file}.removed; fi");
+    shell.check("retire the node", &script).map(drop)
 }
 
 /// A removed node returns as a new one, because its id and the voters may have changed.
@@ -212,7 +264,7 @@ pub(super) fn set_state_aside(shell: &mut NodeShell) -> Result<(), SetupError> {
         r#"cd {} || exit 0
 former=$(mktemp -d former-removed-XXXXXX)
 for file in *; do case $file in *.stage) rm -- "$file" ;; former-* | lost+found) ;; *) mv -- "$file" "$former" ;; esac; done"#,
-        files::shell_path(files::STATE_PATH)
+        files::shell_path(&shell.instance.state_path())
     );
     shell.check("set the former state aside", &script).map(drop)
 }

@@ -4,40 +4,49 @@
 
 pub(crate) mod add_link;
 mod all_files;
-mod edit;
+pub(super) mod edit;
 pub(crate) mod key_rotation;
 mod link_edit;
+mod login;
 mod member;
+mod new_addresses;
 mod new_ports;
+mod newcomer;
 mod options;
 mod plan;
+pub(crate) mod reboot;
 pub(crate) mod reload_all;
+mod rename;
+pub(crate) mod reset_store;
 mod secrets;
+mod shrink;
 pub(crate) mod timeout;
 
-use std::path::Path;
 use std::time::Duration;
 
 use ringbeat_cluster::slots::bits;
-use ringbeat_config::{CONFIG_PATH, Config, KeyChange, Port};
+use ringbeat_config::{Config, KeyChange, Port};
 use ringbeat_control::{ChangedKey, MemberState, QuorumReport, ReloadReport};
 use ringbeat_core::node::admin::{self, HostAction, HostStep, LeaverError};
 use serde::Serialize;
 
 use self::edit::NodeListEdit;
+use self::login::{connect, local_shell, log_in};
 use self::member::{Member, NodeRow};
+use self::newcomer::{Membership, Newcomer, NextCluster};
 use self::options::ChangeRequest;
 pub(crate) use self::options::{CommonOptions, NodeChangeVerb};
+pub(super) use self::plan::is_named;
 use self::plan::{ChangePlan, refusal};
+use self::rename::NodeRename;
+use self::shrink::Shrink;
 use super::error::{ErrorKind, SetupError};
-use super::files::{self, STATE_PATH};
-use super::options::SshTarget;
-use super::plan::NodeAction;
+use super::instance::sharing_note;
 use super::shell::NodeShell;
-use super::survey::{self, ExistingConfig, NodeFacts};
+use super::survey::{self, NodeFacts};
 use super::verify::{ask, check_store};
 use super::wiring::Consent;
-use super::{confirm, existing, install, reservation};
+use super::{confirm, existing, files, reservation};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -48,6 +57,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 const FENCING_NOTE: &str = "fence devices are not changed: give each new machine its own, and remove or correct those of \
     a replaced one, which would power off the wrong machine";
+const RENAMED_FENCING_NOTE: &str = "a fence device keeps the plug by which it knows the machine; if you rename the machine \
+    there too, change the plug with `ringbeat stonith set`";
 
 /// The result, as `-o json` prints it.
 #[derive(Serialize)]
@@ -59,18 +70,6 @@ struct ChangeReport {
     plan: ChangePlan,
 }
 
-/// A machine that joins.
-struct Newcomer {
-    shell: NodeShell,
-    facts: NodeFacts,
-    name: String,
-    text: String,
-    /// It was removed from this cluster, and still has its state from then.
-    is_returning: bool,
-    /// It was off during its removal, and still has its file.
-    is_unretired: bool,
-}
-
 /// A change that has passed all checks.
 struct NodeChange {
     output: Output,
@@ -79,6 +78,8 @@ struct NodeChange {
     newcomers: Vec<Newcomer>,
     /// The nodes to stop.
     leavers: Vec<(String, NodeShell)>,
+    /// The only leaver and the only newcomer are one machine.
+    rename: Option<NodeRename>,
     key: Vec<u8>,
     next: Config,
     needs_reload: bool,
@@ -89,25 +90,28 @@ struct NodeChange {
 }
 
 pub(crate) fn run(output: Output, verb: &NodeChangeVerb) -> Result<Exit, Failure> {
-    let request = verb.request().map_err(usage)?;
-    let mut change = NodeChange::prepare(output, &request)?;
-    let mut plan = change.plan();
-    if let Some(desired) = change.members[0].0.desired()? {
-        if !change.newcomers.is_empty() && !desired.fence_devices.is_empty() {
-            plan.notes.push(FENCING_NOTE.to_owned());
+    let request = verb.request()?;
+    let (plan, next): (ChangePlan, Config) = if let Some(mut shrink) = Shrink::prepare(output, &request)? {
+        let plan: ChangePlan = shrink.plan();
+        output.narrate(|_| plan.render());
+        if !request.common.check {
+            shrink.carry_out(output, &request)?;
         }
-        plan.notes.extend(plan::constraint_note(&desired, &change.next));
-        let present: Vec<&str> = change.members[0].0.config.nodes().iter().map(|node| node.name()).collect();
-        plan.notes.extend(plan::parameter_note(&desired, &present, &change.next));
-    }
-    output.narrate(|_| plan.render());
-    if !request.common.check {
-        if !request.common.yes {
-            confirm(output)?;
+        (plan, shrink.next)
+    } else {
+        let mut change = NodeChange::prepare(output, &request)?;
+        let mut plan = change.plan();
+        plan.notes.extend(change.configuration_notes()?);
+        output.narrate(|_| plan.render());
+        if !request.common.check {
+            if !request.common.yes {
+                confirm(output)?;
+            }
+            change.carry_out(request.common.wait.0)?;
         }
-        change.carry_out(request.common.wait.0)?;
-    }
-    let nodes = change.next.nodes().iter().map(|node| node.name().to_owned()).collect();
+        (plan, change.next)
+    };
+    let nodes = next.nodes().iter().map(|node| node.name().to_owned()).collect();
     let report = ChangeReport { outcome: if request.common.check { "planned" } else { "done" }, nodes, plan };
     output.value(&report, |report, _| {
         if request.common.check {
@@ -119,35 +123,41 @@ pub(crate) fn run(output: Output, verb: &NodeChangeVerb) -> Result<Exit, Failure
     Ok(Exit::Fine)
 }
 
-fn usage(message: String) -> SetupError {
-    SetupError::new(ErrorKind::Usage, message, "see --help")
-}
-
-fn local_shell() -> Result<NodeShell, SetupError> {
-    NodeShell::open(&"localhost".parse().map_err(|help: &str| usage(help.to_owned()))?, true, true)
-}
-
-fn connect(output: Output, target: &SshTarget) -> Result<NodeShell, SetupError> {
-    output.narrate(|_| format!("Checking {target}\n"));
-    NodeShell::open(target, false, true)
-}
-
 impl NodeChange {
     /// Surveys all nodes, and changes none.
     fn prepare(output: Output, request: &ChangeRequest<'_>) -> Result<Self, Failure> {
-        let login = |name: &str| request.common.login(name).map_err(usage);
         let mut own = Member::survey(local_shell()?)?;
         let quorum: QuorumReport = ask(&mut own.shell, "quorum")?;
         let pending: ReloadReport = ask(&mut own.shell, "reload --check")?;
+        let (cluster, user): (String, Option<&str>) =
+            (own.config.cluster().name().to_owned(), request.common.user.as_deref());
         let mut shells = SetupError::collect(request.add.iter().map(|target| connect(output, target)))?;
-        let machines = SetupError::collect(shells.iter_mut().map(survey::installation))?;
+        let replaces_witness: bool =
+            quorum.nodes.iter().any(|node| node.witness && request.remove.contains(&node.name));
+        let is_witness: bool = request.role.map_or(replaces_witness, |(_, is_witness)| is_witness);
+        let machines: Vec<NodeFacts> = SetupError::collect(shells.iter_mut().map(|shell| {
+            let authkey = own.config.cluster().authkey();
+            if is_witness {
+                survey::witness(shell, &cluster, authkey)
+            } else {
+                survey::installation(shell, authkey)
+            }
+        }))?;
         existing::check_names(&machines)?;
+        let rename: Option<NodeRename> =
+            NodeRename::find(request, &cluster, &quorum, &mut shells, &machines)?;
         let consent: Consent = Consent::of(request.common.yes, request.common.check);
         let mut ports: Vec<Vec<Port>> = Vec::new();
         for (shell, machine) in shells.iter_mut().zip(&machines) {
-            ports.push(new_ports::find(output, &mut own, shell, machine, consent)?);
+            let keeps_ports: bool = rename.is_some() || machine.instance.is_shared();
+            ports.push(if keeps_ports {
+                Vec::new()
+            } else {
+                new_ports::find(output, &mut own, shell, machine, consent)?
+            });
         }
-        let edit = plan::node_list_edit(request, &own.config, &quorum, &machines, &ports)?;
+        let renamed = rename.as_ref().map(|rename| rename.former.own());
+        let edit = plan::node_list_edit(request, &own.config, &quorum, &machines, &ports, renamed)?;
 
         let version = own.config.cluster().version();
         let is_edited = plan::edited(&edit, &own.text, &own.config, version)?.1 == own.config;
@@ -176,62 +186,57 @@ impl NodeChange {
 
         let key_path: String = next.cluster().authkey().display().to_string();
         let key = files::read(&mut own.shell, &key_path)?.unwrap_or_default();
-        let newcomers =
-            shells.into_iter().zip(machines).zip(&edit.add).map(|((mut shell, mut facts), entry)| {
-                facts.key = files::read(&mut shell, &key_path)?;
-                let has_key: bool = facts.key.as_ref() == Some(&key);
-                let is_voter: bool = quorum.nodes.iter().any(|node| node.name == entry.name);
-                // Its key was replaced when it was removed, so a key proves nothing.
-                let is_unretired: bool = !is_voter && is_former_file(&facts.config, &next);
-                if is_unretired {
-                    member::check_idle(&mut shell)?;
-                    // As the machine will be once it is retired.
-                    facts.config = ExistingConfig::Missing;
-                    facts.was_removed = true;
-                    facts.is_running = false;
-                    facts.is_enabled = false;
-                    facts.key.take_if(|_| !has_key);
-                }
-                let is_returning: bool =
-                    facts.was_removed && facts.config == ExistingConfig::Missing && (has_key || is_unretired);
-                facts.has_state &= !is_returning;
-                Ok(Newcomer {
-                    shell,
-                    facts,
-                    is_returning,
-                    is_unretired,
-                    name: entry.name.clone(),
-                    text: edit::for_node(&text, &entry.name),
-                })
-            });
-        let newcomers: Vec<Newcomer> = SetupError::collect(newcomers)?;
-        SetupError::collect(newcomers.iter().map(|newcomer| newcomer.check(&next, &key)))?;
-        let leaving = quorum.nodes.iter().filter(|node| edit.remove.contains(&node.id) && !request.is_off);
+        let is_off: bool = request.is_off && rename.is_none();
+        let is_retired: bool = rename.as_ref().is_some_and(|rename| rename.is_installed);
+        let leaving =
+            quorum.nodes.iter().filter(|node| edit.remove.contains(&node.id) && !is_off && !is_retired);
         let leavers = SetupError::collect(leaving.map(|node| {
             check_leaver(&mut own, &node.name, node.member)?;
-            let shell = connect(output, &login(&node.name)?).map_err(|mut error| {
-                error.help.push_str("; if the machine is off for good, add --off");
-                error
-            })?;
-            Ok((node.name.clone(), checked_host(shell, &node.name)?))
+            let shell: NodeShell = if rename.is_some() {
+                shells[0].reopen()?
+            } else {
+                log_in(output, user, &cluster, (&node.name, node.witness)).map_err(|mut error| {
+                    error.help.push_str("; if the machine is off for good, add --off");
+                    error
+                })?
+            };
+            Ok((node.name.clone(), shell))
         }))?;
+        let newcomers = shells.into_iter().zip(machines).zip(&edit.add).map(|((shell, facts), entry)| {
+            let membership: Membership = if rename.is_some() && !is_retired {
+                Membership::Renamed
+            } else if quorum.nodes.iter().any(|node| node.name == entry.name) {
+                Membership::Voter
+            } else {
+                Membership::Outside
+            };
+            Newcomer::new(
+                shell,
+                facts,
+                &entry.name,
+                membership,
+                NextCluster { text: &text, config: &next, key: &key },
+            )
+        });
+        let newcomers: Vec<Newcomer> = SetupError::collect(newcomers)?;
         let others = quorum.nodes.iter().filter(|node| needs_reload && stays(&edit, &own.config, node.id));
         let others = SetupError::collect(others.map(|node| {
             if !node.member {
                 let help = "all nodes that stay must be up: start it, or remove it too with --off";
                 return Err(refusal(format!("{} is not in the membership", node.name), help));
             }
-            let member = Member::survey(checked_host(connect(output, &login(&node.name)?)?, &node.name)?)?;
+            let member = Member::survey(log_in(output, user, &cluster, (&node.name, node.witness))?)?;
             let (text, config) = plan::edited(&edit, &member.text, &member.config, version)?;
             plan::check_alike(&next, &config).map(|()| (member, text))
         }))?;
         let members = [(own, text)].into_iter().chain(others).collect();
-        let rotates_key: bool = request.is_off && needs_reload && !edit.remove.is_empty();
+        let rotates_key: bool = is_off && needs_reload && !edit.remove.is_empty();
         Ok(Self {
             output,
             members,
             newcomers,
             leavers,
+            rename,
             key,
             next,
             needs_reload,
@@ -254,25 +259,43 @@ impl NodeChange {
             self.newcomers.iter().filter(|node| node.is_unretired).map(|node| node.name.as_str()).collect();
         let rekeyed: Vec<&str> =
             members.iter().chain(&newcomers).copied().filter(|_| self.rotates_key).collect();
+        let (renamed, removed): (Vec<&str>, Vec<&str>) = leavers.iter().partition(|_| self.rename.is_some());
         let steps = [
             ("move the resources away, then stop and disable ringbeatd", &leavers),
             ("rename ringbeat.toml to ringbeat.toml.removed", &leavers),
             ("write ringbeat.toml", &members),
+            ("put the new name into the constraints, settings and fence devices that depend", &renamed),
             ("stop ringbeatd of the former member, and rename its ringbeat.toml", &unretired),
             ("set aside the state from before the removal", &returning),
             ("install the key and ringbeat.toml, then enable and start ringbeatd", &newcomers),
             ("reload ringbeatd", &members),
-            ("delete the cluster key and the stored configuration", &leavers),
+            ("delete the cluster key and the stored configuration", &removed),
             ("replace the cluster key", &rekeyed),
         ];
         let steps = steps.into_iter().filter(|(_, nodes)| !nodes.is_empty());
+        let sharing = self.newcomers.iter().filter_map(|node| sharing_note(&node.facts.instance, &node.name));
         ChangePlan {
             cluster: self.next.cluster().name().to_owned(),
             changes: self.pending.iter().cloned().chain(changes).collect(),
             steps: steps.map(|(step, nodes)| format!("{step} on {}", nodes.join(", "))).collect(),
-            notes: plan::notes(&self.next).into_iter().map(str::to_owned).collect(),
+            notes: plan::notes(&self.next).into_iter().map(str::to_owned).chain(sharing).collect(),
             config: text.clone(),
         }
+    }
+
+    /// What the change leaves to do in the cluster configuration.
+    fn configuration_notes(&mut self) -> Result<Vec<String>, SetupError> {
+        let Some(desired) = self.members[0].0.desired()? else { return Ok(Vec::new()) };
+        let mut notes: Vec<String> = Vec::new();
+        if !self.newcomers.is_empty() && !desired.fence_devices.is_empty() {
+            notes.push(if self.rename.is_some() { RENAMED_FENCING_NOTE } else { FENCING_NOTE }.to_owned());
+        }
+        if self.rename.is_none() {
+            notes.extend(plan::constraint_note(&desired, &self.next));
+        }
+        let present: Vec<&str> = self.members[0].0.config.nodes().iter().map(|node| node.name()).collect();
+        notes.extend(plan::parameter_note(&desired, &present, &self.next));
+        Ok(notes)
     }
 
     fn carry_out(&mut self, timeout: Duration) -> Result<(), SetupError> {
@@ -281,7 +304,7 @@ impl NodeChange {
         let result =
             self.steps().try_for_each(|step| self.take(step, &mut stopped)).and_then(|()| self.wait(timeout));
         result.map_err(|mut error| {
-            if !stopped.is_empty() {
+            if !stopped.is_empty() && self.rename.is_none() {
                 error.help.push_str(&format!(
                     "\n        ringbeatd is stopped and disabled on {}. To keep such a node instead, put it back into \
                      ringbeat.toml where it is missing, and reload there; on the node, rename ringbeat.toml.removed \
@@ -293,7 +316,7 @@ impl NodeChange {
         })?;
 
         // Only now, because until here the way back needs them.
-        for (_, shell) in &mut self.leavers {
+        for (_, shell) in self.leavers.iter_mut().filter(|_| self.rename.is_none()) {
             secrets::delete(shell, &self.next)?;
         }
         if self.rotates_key {
@@ -331,40 +354,30 @@ impl NodeChange {
             HostAction::StopDaemon => {
                 let (name, shell) = &mut self.leavers[at];
                 self.output.narrate(|_| format!("Stopping {name}\n"));
+                member::pin_name(shell, name)?;
                 member::stop(shell).map(|()| stopped.push(name.clone()))
             }
             HostAction::Retire => {
                 let (name, shell) = &mut self.leavers[at];
                 let check = || check_leaver(&mut self.members[0].0, name, false);
                 poll::retry_while(DEPARTURE_TIMEOUT, POLL_INTERVAL, check, Result::is_err)?;
-                member::retire(shell)
+                member::retire(shell)?;
+                if self.rename.is_some() { Ok(()) } else { reservation::release(shell) }
             }
             HostAction::SetStateAside => {
-                let Newcomer { shell, facts, is_unretired, .. } = &mut self.newcomers[at];
-                if *is_unretired {
-                    member::stop(shell)?;
-                    member::retire(shell)?;
-                    if facts.key.is_none() {
-                        secrets::set_key_aside(shell, &self.next)?;
-                    }
+                if let Some(rename) = &self.rename {
+                    let server = self.members.iter().position(|(member, _)| !member.config.own().witness());
+                    rename.update_configuration(
+                        &mut self.members[server.unwrap_or(0)].0,
+                        &self.newcomers[at].name,
+                    )?;
                 }
-                member::set_state_aside(shell)
+                self.newcomers[at].set_state_aside(&self.next)
             }
-            HostAction::Install => {
-                let Newcomer { shell, facts, text, name, .. } = &mut self.newcomers[at];
-                install::write_files(
-                    shell,
-                    facts,
-                    &NodeAction::needed(facts),
-                    text,
-                    (&self.next.cluster().authkey().to_string_lossy(), &self.key),
-                )?;
-                reservation::reserve(shell, &self.next, name)
-            }
+            HostAction::Install => self.newcomers[at].install(&self.next, &self.key),
             HostAction::StartDaemon => {
-                let Newcomer { shell, facts, name, .. } = &mut self.newcomers[at];
-                self.output.narrate(|_| format!("Starting {name}\n"));
-                install::start(shell, &NodeAction::needed(facts))
+                self.output.narrate(|_| format!("Starting {}\n", self.newcomers[at].name));
+                self.newcomers[at].start()
             }
             HostAction::Reload => {
                 self.output.narrate(|_| format!("Reloading {}\n", self.members[at].0.name));
@@ -427,54 +440,9 @@ impl NodeChange {
     }
 }
 
-impl Newcomer {
-    /// Refuses a machine on which something would be overwritten or adopted.
-    fn check(&self, next: &Config, key: &[u8]) -> Result<(), SetupError> {
-        if next.cluster().state() != Path::new(STATE_PATH) {
-            let help = format!("copy the key and an edited {CONFIG_PATH} by hand, and run `ringbeat reload`");
-            return Err(refusal("cluster.state is not the default path", help));
-        }
-        existing::check_nodes(
-            std::slice::from_ref(&self.facts),
-            &ExistingConfig::parse(Some(self.text.as_bytes())),
-        )?;
-        if self.facts.key.as_ref().is_some_and(|own| own != key) {
-            let message = format!(
-                "{}: {} differs from this cluster's key",
-                self.name,
-                next.cluster().authkey().display()
-            );
-            return Err(SetupError::new(ErrorKind::Exists, message, "remove that file, unless it is in use"));
-        }
-        Ok(())
-    }
-}
-
-/// Whether a machine has an earlier version of this cluster's file.
-fn is_former_file(found: &ExistingConfig, next: &Config) -> bool {
-    let ExistingConfig::Parsed(file) = found else { return false };
-    let value = |key: &str| file.get("cluster")?.get(key);
-    let version: i64 = value("version").and_then(toml::Value::as_integer).unwrap_or(1);
-    value("name").and_then(toml::Value::as_str) == Some(next.cluster().name())
-        && version.unsigned_abs() < next.cluster().version()
-}
-
 /// Whether a voter is another node than this one, and is neither removed nor replaced.
 fn stays(edit: &NodeListEdit, own: &Config, id: u8) -> bool {
     id != own.own().id() && !edit.remove.contains(&id) && edit.add.iter().all(|entry| entry.id != id)
-}
-
-/// Refuses a machine that ssh reaches under a node's name, but that is another one.
-fn checked_host(mut shell: NodeShell, name: &str) -> Result<NodeShell, SetupError> {
-    let hostname = shell.check("read the host name", "uname -n")?;
-    let text = files::read(&mut shell, CONFIG_PATH)?.unwrap_or_default();
-    let config = Config::parse(&String::from_utf8_lossy(&text), CONFIG_PATH, Some(hostname.trim()));
-    if config.map_or_else(|_| plan::is_named(name, hostname.trim()), |config| config.own().name() == name) {
-        return Ok(shell);
-    }
-    let message =
-        format!("`ssh {}` leads to {}, which is not the node {name}", shell.target, hostname.trim());
-    Err(refusal(message, "fix the name resolution, or set HostName in ~/.ssh/config"))
 }
 
 /// Refuses to drop a node that may still run resources.

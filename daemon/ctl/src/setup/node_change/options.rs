@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand, value_parser};
 use ringbeat_admin::span::Span;
 
+use super::super::error::{ErrorKind, SetupError};
 use super::super::options::SshTarget;
 
 #[derive(Debug, Subcommand)]
@@ -21,7 +22,7 @@ pub(crate) enum NodeChangeVerb {
         /// Votes of each new node.
         #[arg(long, default_value_t = 1)]
         votes: u8,
-        /// The new nodes vote but run no resources.
+        /// The new nodes vote but run no resources. They may serve other clusters too.
         #[arg(long)]
         witness: bool,
         #[command(flatten)]
@@ -33,6 +34,8 @@ pub(crate) enum NodeChangeVerb {
     ///
     /// Run it on a member that stays. Shows a plan, then uses ssh to stop and disable the nodes, which moves their resources,
     /// and to reload all others. Safe to repeat after a failure.
+    ///
+    /// After `cluster recover`, --off also removes a majority of the nodes. That restarts all resources once.
     RemoveNode {
         /// The node's name in ringbeat.toml.
         #[arg(required = true, value_name = "NAME")]
@@ -43,10 +46,12 @@ pub(crate) enum NodeChangeVerb {
         #[command(flatten)]
         common: CommonOptions,
     },
-    /// Replace a node with a newly installed machine.
+    /// Replace a node with a newly installed machine, or rename it.
     ///
     /// Run it on a member that stays. The new machine gets the votes of the old one. With the same host name it also gets its
     /// id and addresses, and --off is required.
+    ///
+    /// To rename a node, change its host name, and give both names. It keeps its addresses, constraints and fence devices.
     ///
     /// Example: ringbeat cluster replace-node n3 n4
     ReplaceNode {
@@ -103,7 +108,7 @@ pub(super) struct ChangeRequest<'a> {
 }
 
 impl NodeChangeVerb {
-    pub(super) fn request(&self) -> Result<ChangeRequest<'_>, String> {
+    pub(super) fn request(&self) -> Result<ChangeRequest<'_>, SetupError> {
         let (add, remove, is_off, role, entry, common) = match self {
             Self::AddNode { nodes, votes, witness, entry, common } => {
                 (nodes.clone(), Vec::new(), false, Some((*votes, *witness)), entry.clone(), common)
@@ -112,28 +117,21 @@ impl NodeChangeVerb {
                 (Vec::new(), names.clone(), *off, None, EntryOptions::default(), common)
             }
             Self::ReplaceNode { name, node, off, entry, common } => {
-                let node = node.clone().map_or_else(|| target(name), Ok)?;
+                let node = node.clone().map_or_else(|| SshTarget::of(name, None), Ok)?;
                 (vec![node], vec![name.clone()], *off, None, entry.clone(), common)
             }
         };
         if add.len() > 1 && (entry.id.is_some() || !entry.addresses.is_empty()) {
-            return Err("--address and --id describe one node; add the nodes one at a time".to_owned());
+            return Err(SetupError::new(
+                ErrorKind::Usage,
+                "--address and --id describe one node",
+                "add the nodes one at a time",
+            ));
         }
-        let add = add.iter().map(|node| common.login(&node.to_string())).collect::<Result<_, _>>()?;
+        let add = add
+            .iter()
+            .map(|node| SshTarget::of(&node.to_string(), common.user.as_deref()))
+            .collect::<Result<_, _>>()?;
         Ok(ChangeRequest { add, remove, is_off, role, entry, common })
     }
-}
-
-impl CommonOptions {
-    /// The ssh target of a host, with `--user` unless it names a user.
-    pub(super) fn login(&self, host: &str) -> Result<SshTarget, String> {
-        match self.user.as_ref().filter(|_| !host.contains('@')) {
-            Some(user) => target(&format!("{user}@{host}")),
-            None => target(host),
-        }
-    }
-}
-
-fn target(text: &str) -> Result<SshTarget, String> {
-    text.parse().map_err(|help| format!("{text:?} is not an ssh target: {help}"))
 }

@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use super::super::error::{ErrorKind, SetupError};
 use super::super::survey::{NodeFacts, short_name};
-use super::edit::{self, NodeEntry, NodeListEdit};
+use super::edit::{NodeEntry, NodeListEdit};
+use super::new_addresses;
 use super::options::ChangeRequest;
 use crate::reload::key_lines;
 use crate::table::one_line;
@@ -42,18 +43,20 @@ pub(super) fn refusal(message: impl AsRef<str>, help: impl Into<String>) -> Setu
 }
 
 /// Whether a machine with this host name would take the node for itself.
-pub(super) fn is_named(node: &str, hostname: &str) -> bool {
+pub(in crate::setup) fn is_named(node: &str, hostname: &str) -> bool {
     [hostname, short_name(hostname)].iter().any(|name| name.eq_ignore_ascii_case(node))
         || short_name(node).eq_ignore_ascii_case(hostname)
 }
 
 /// The edit of the node list. `config` may have it already from an interrupted run, and `quorum` has the nodes in force.
+/// `renamed` is the former entry of a machine that only changes its name.
 pub(super) fn node_list_edit(
     request: &ChangeRequest<'_>,
     config: &Config,
     quorum: &QuorumReport,
     machines: &[NodeFacts],
     found_ports: &[Vec<Port>],
+    renamed: Option<&Node>,
 ) -> Result<NodeListEdit, SetupError> {
     let mut edit = NodeListEdit::default();
     let mut role = request.role;
@@ -68,7 +71,7 @@ pub(super) fn node_list_edit(
         let is_rebuilt = machines.iter().any(|machine| is_named(name, &machine.name));
         if node.id == config.own().id() {
             return Err(refusal(format!("{name} is this node"), "run the command on a node that stays"));
-        } else if node.member && (request.is_off || is_rebuilt) {
+        } else if node.member && (request.is_off && renamed.is_none() || is_rebuilt) {
             let help =
                 if is_rebuilt { "shut the old machine down for good first" } else { "leave out --off" };
             return Err(refusal(format!("{name} is running, and is a member of the cluster"), help));
@@ -102,6 +105,7 @@ pub(super) fn node_list_edit(
         let (votes, witness) = role.unwrap_or((1, false));
         let name = listed.map_or(machine.name.as_str(), Node::name).to_owned();
         // A rebuilt machine may have other names for its ports.
+        let listed: Option<&Node> = listed.or(renamed);
         let kept = listed
             .into_iter()
             .flat_map(Node::ports)
@@ -109,7 +113,10 @@ pub(super) fn node_list_edit(
         let mut ports: Vec<Port> = kept.chain(found).cloned().collect();
         ports.sort_by_key(|port| port.link);
         let mut entry = NodeEntry { id, name, addresses: Vec::new(), votes, witness, ports };
-        entry.addresses = addresses(&request.entry.addresses, config, listed, machine, &entry)?;
+        entry.addresses = new_addresses::choose(&request.entry.addresses, config, listed, machine, &entry)?;
+        if witness {
+            edit.unset_link_keys.extend(new_addresses::unfit_link_keys(config, machine, &entry));
+        }
         let is_on = |port: &Port| {
             config
                 .links()
@@ -129,44 +136,6 @@ fn free_id(taken: &[u8]) -> Result<u8, SetupError> {
     let mut ids = (next..=NODES_MAX as u8).chain(1..next);
     ids.find(|id| !taken.contains(id))
         .ok_or_else(|| refusal(format!("a cluster has at most {NODES_MAX} nodes"), "remove a node first"))
-}
-
-fn addresses(
-    given: &[String],
-    config: &Config,
-    listed: Option<&Node>,
-    machine: &NodeFacts,
-    entry: &NodeEntry,
-) -> Result<Vec<String>, SetupError> {
-    let count = config.links().len();
-    let help = format!(
-        "configure the address there, or give --address once for each link ({count}), with - for a link that the node is not on"
-    );
-    let fault = |what: String| SetupError::new(ErrorKind::Links, format!("{}: {what}", machine.name), &help);
-    if !given.is_empty() {
-        let wrong_count = || fault(format!("{} addresses were given", given.len()));
-        return (given.len() == count).then(|| given.to_vec()).ok_or_else(wrong_count);
-    }
-    let links = config.links().iter().enumerate();
-    let has_port = |link: &ringbeat_config::Link| entry.ports.iter().any(|port| port.link == link.id());
-    let address = |(index, link): (usize, &ringbeat_config::Link)| match listed.map(|it| it.address_on(index))
-    {
-        Some(address)
-            if !has_port(link)
-                && address.ip().is_some_and(|ip| machine.addresses.iter().all(|own| own.ip() != ip)) =>
-        {
-            Err(fault(format!("no interface has {address}, the node's address on link {}", link.id())))
-        }
-        Some(address) => Ok(address.to_string()),
-        None if has_port(link) => super::new_ports::address_for(config, index, entry.id)
-            .map(|address| address.to_string())
-            .ok_or_else(|| fault(format!("the address with its id is not free on link {}", link.id()))),
-        None => edit::address_on(config, index, link, &machine.addresses)
-            // A server that lacks a link is more likely a mistake, so it needs `--address -`.
-            .or_else(|| entry.witness.then(|| NodeAddress::ABSENT.to_owned()))
-            .ok_or_else(|| fault(format!("no address fits link {}", link.id()))),
-    };
-    links.map(address).collect()
 }
 
 /// The text of a member's new file, and its meaning.
@@ -193,18 +162,22 @@ pub(super) fn edited(
     Ok((text, next))
 }
 
+/// The voters in force.
+pub(super) fn voters(quorum: &QuorumReport) -> Voters {
+    Voters::new(quorum.nodes.iter().map(|node| (node.id - 1, node.votes as u8)))
+}
+
 /// Refuses a change that would cost the quorum, or for which the joint quorum would never begin.
 pub(super) fn check_votes(quorum: &QuorumReport, next: &Config) -> Result<(), SetupError> {
     if !quorum.quorate {
         let help = "bring the absent nodes back, or see `ringbeat cluster recover --help`";
         return Err(refusal("this node has no quorum", help));
     }
-    let before = Voters::new(quorum.nodes.iter().map(|node| (node.id - 1, node.votes as u8)));
-    let overlap = VoterOverlap::between(&before, &next.voters());
+    let overlap = VoterOverlap::between(&voters(quorum), &next.voters());
     if overlap == VoterOverlap::TooSmall {
         return Err(refusal(
             "the nodes that stay must have a majority of the votes before and after the change",
-            "change fewer nodes at a time",
+            "change fewer nodes at a time. If a majority is lost for good, run `ringbeat cluster recover`, and then this command with --off on the same node",
         ));
     }
     // `expected_votes` can ask for more than a majority of the nodes.
@@ -317,7 +290,7 @@ mod tests {
         let remove_third = |expected: u32| {
             let text =
                 Config::example().replace("[quorum]\n", &format!("[quorum]\nexpected_votes = {expected}\n"));
-            let edit = NodeListEdit { remove: vec![3], add: Vec::new() };
+            let edit = NodeListEdit { remove: vec![3], ..NodeListEdit::default() };
             let node = |id| QuorumNode { id, votes: 1, member: true, ..QuorumNode::default() };
             let (nodes, quorum) = ((1..=3).map(node).collect(), expected / 2 + 1);
             let report =

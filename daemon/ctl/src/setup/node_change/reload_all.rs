@@ -11,15 +11,15 @@ use super::super::confirm;
 use super::super::error::{ErrorKind, SetupError};
 use super::super::install::{STOP_TIMEOUT, with_journal};
 use super::super::verify::{ask, failure, query};
+use super::all_files;
 use super::edit::set;
+use super::login::local_shell;
 use super::member::{self, Member};
 use super::options::CommonOptions;
 use super::plan::refusal;
-use super::{POLL_INTERVAL, all_files, local_shell};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::poll;
 use crate::reload::key_lines;
 
 const VERSION_KEY: &str = "cluster.version";
@@ -127,7 +127,9 @@ fn own_version(own: &mut Member) -> Result<u64, SetupError> {
 
 /// `text` for a member, and its meaning there.
 fn file_for(member: &Member, text: &str, version: u64) -> Result<(String, Config), SetupError> {
-    let (text, config) = all_files::checked(member, personalized(text, &member.text, &member.name, version))?;
+    let text: String = member.shell.instance.adapt(text, Some(&member.text));
+    let (text, config) =
+        all_files::checked(member, personalized(&text, &member.text, &member.name, version))?;
     // Without a timeout in the file, a daemon keeps the profile that it has chosen.
     let as_guest = || Config::parse_with_default(&text, CONFIG_PATH, Some(&member.name), Profile::Guest).ok();
     let config: Config = member.config.is_guest().then(as_guest).flatten().unwrap_or(config);
@@ -249,7 +251,8 @@ fn restart_if_needed(output: Output, member: &mut Member) -> Result<bool, SetupE
         return Err(error);
     }
     let task: &str = "restart ringbeatd";
-    let restart = member.shell.run(task, "systemctl restart ringbeatd", STOP_TIMEOUT)?;
+    let script: String = format!("systemctl restart {}", member.shell.instance.unit());
+    let restart = member.shell.run(task, &script, STOP_TIMEOUT)?;
     if !restart.succeeded {
         let error: SetupError = member.shell.error(task).quoting(&restart.stderr);
         return Err(with_journal(&mut member.shell, error));
@@ -259,18 +262,8 @@ fn restart_if_needed(output: Output, member: &mut Member) -> Result<bool, SetupE
 
 /// Waits until all nodes are in one quorate view, without a change in progress.
 fn wait(members: &mut [Member], config: &Config, options: &CommonOptions) -> Result<(), SetupError> {
-    let names: Vec<&str> = config.nodes().iter().map(ringbeat_config::Node::name).collect();
-    let mut problems: String = String::new();
-    let is_done: bool = poll::until::<SetupError>(options.wait.0, POLL_INTERVAL, || {
-        problems.clear();
-        for member in members.iter_mut() {
-            if let Some(problem) = member::problem(&mut member.shell, config, &names)? {
-                problems += &format!("{}: {problem}\n", member.name);
-            }
-        }
-        Ok(problems.is_empty())
-    })?;
-    if is_done {
+    let problems: String = member::wait_in_force(members, config, options.wait.0)?;
+    if problems.is_empty() {
         return Ok(());
     }
     let message: String =
