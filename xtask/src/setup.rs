@@ -129,7 +129,7 @@ const fn tool(name: &'static str, why: &'static str, program: &'static str) -> T
 }
 
 /// What tests of agents need beside these: the real agents, and what they look after.
-const AGENTS: [Thing; 20] = [
+const AGENTS: [Thing; 21] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
@@ -143,6 +143,7 @@ const AGENTS: [Thing; 20] = [
     agents("dbus-daemon", "the bus of systemd, played or real", "dbus-daemon"),
     agents("dbus", "the system bus of lab nodes that boot systemd", "dbus-daemon"),
     agents("libpam-systemd", "`su` opens login sessions on those nodes, as on a server", "loginctl"),
+    agents("openssh-server", "the commands for routine jobs log in to those nodes", "sshd"),
     agents("conntrackd", "a test follows the page for a firewall pair", "conntrackd"),
     agents("frr", "tests follow the page for BGP", "vtysh"),
     agents("kmod", "an OCF agent asks it for file systems", "modprobe"),

@@ -25,7 +25,7 @@ pub(crate) fn command(workspace: &Workspace, args: &[OsString]) -> Result<Comman
         setup::packaging::ensure_guest(workspace)?;
         if !has("kernel-load") && !has("lab") {
             setup::packaging::ensure_debian_guest(workspace)?;
-            if !has("--deb") {
+            if !has("--deb") && !has("server-tree") {
                 let options = DistArgs { arch: architectures(args), lintian: true, ..DistArgs::default() };
                 // The tests find the arm64 package beside that for x86-64.
                 let files = dist::make(workspace, &options)?.into_iter().next().context("no package")?;

@@ -90,6 +90,8 @@ enum TestSet {
     Long,
     /// Tests with the earlier releases
     Releases,
+    /// Tests of the package on another distribution
+    Image,
 }
 
 impl TestSet {
@@ -101,6 +103,7 @@ impl TestSet {
             (Need::Guest, Self::Guest),
             (Need::Nics, Self::Nics),
             (Need::Releases, Self::Releases),
+            (Need::Image, Self::Image),
             (Need::Time, Self::Long),
             (Need::Optimized, Self::Optimized),
             (Need::Packages, Self::Packages),
@@ -116,7 +119,7 @@ impl E2eArgs {
             set if !self.set.is_empty() => self.set.contains(&set),
             TestSet::Headline | TestSet::Basic | TestSet::Packages => true,
             TestSet::Optimized | TestSet::Long | TestSet::Releases => is_named || self.full,
-            TestSet::Guest | TestSet::Nics => is_named,
+            TestSet::Guest | TestSet::Nics | TestSet::Image => is_named,
         };
         is_in_set && (is_named || self.filter.is_empty())
     }

@@ -24,6 +24,7 @@ mod corosync_conf;
 mod cut_off;
 mod daemons;
 mod databases;
+mod debian13;
 mod diagnoses;
 mod discovery;
 mod docs;
@@ -167,6 +168,8 @@ pub(crate) enum Need {
     Nics,
     /// The builds of the earlier releases.
     Releases,
+    /// The package, and a root file system to install it in.
+    Image,
     /// The daemon's release build, because it checks memory or CPU time.
     Optimized,
 }
@@ -269,6 +272,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         hostile::TESTS,
         keys::TESTS,
         routine_jobs::TESTS,
+        debian13::TESTS,
         network_managers::TESTS,
         pins::TESTS,
         programs::TESTS,
@@ -333,6 +337,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         databases::TESTS,
         databases::fault_series::TESTS,
         databases::postgres_kind::TESTS,
+        databases::postgres_kind::installed::TESTS,
         agent_environment::TESTS,
         libraries::TESTS,
         pacemaker::TESTS,

@@ -271,7 +271,7 @@ fn last_of_three(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// The steps of `docs/how-to/recovery.md` for nodes that will not come back.
+/// The steps of `cluster remove-node --off` for nodes that will not come back.
 fn shrunk(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, 3, "", "")?;
     let n1 = lab.node("n1")?;
@@ -286,7 +286,7 @@ fn shrunk(ctx: &mut Ctx) -> Result<()> {
         let tables: Vec<&str> = text.split("\n[").filter(is_kept).collect();
         tables.join("\n[").replacen("version = 1", "version = 2", 1)
     })?;
-    std::fs::remove_file(n1.var().join("electorate"))?;
+    crate::support::commands::shell(&n1, "ringbeatd --reset voters")?;
     start(&n1)?;
     serves_alone(&lab, &n1)?;
     change(&n1, "shrunk")?;

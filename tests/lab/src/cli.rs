@@ -180,6 +180,7 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
                 daemon: None,
                 hypervisor: None,
                 systemd,
+                image: None,
                 name,
                 nodes,
                 links,

@@ -50,6 +50,8 @@ enum VmCommand {
     KernelLoad(kernel_load::LoadOptions),
     /// Run end-to-end tests or a benchmark in one small guest
     Lab(lab::LabOptions),
+    /// Install Debian 13 into a directory for the lab, and print its path
+    ServerTree,
 }
 
 fn main() -> Result<ExitCode> {
@@ -57,6 +59,10 @@ fn main() -> Result<ExitCode> {
     let cache = CacheDirectory::open(&line.target_dir.join("vm"))?;
     match &line.command {
         Some(VmCommand::Lab(options)) => return lab::run(&cache, &line.target_dir, options),
+        Some(VmCommand::ServerTree) => {
+            println!("{}", root_image::fetch_server_tree(&cache)?.display());
+            return Ok(ExitCode::SUCCESS);
+        }
         Some(VmCommand::KernelLoad(options)) => {
             kernel_load::run(&cache, &line.target_dir, options, &mut report)
         }

@@ -12,6 +12,8 @@ pub(crate) enum GuestPlatform {
     Debian11,
     /// Debian 12 on arm64.
     Arm64,
+    /// Debian 13 on x86-64. It has no guests: nodes of the lab boot its root file system.
+    Debian13,
 }
 
 impl GuestPlatform {
@@ -24,7 +26,11 @@ impl GuestPlatform {
     }
 
     pub(crate) fn suite(self) -> &'static str {
-        if self == Self::Debian11 { "bullseye" } else { "bookworm" }
+        match self {
+            Self::Debian11 => "bullseye",
+            Self::Debian12 | Self::Arm64 => "bookworm",
+            Self::Debian13 => "trixie",
+        }
     }
 
     pub(crate) fn architecture(self) -> &'static str {

@@ -17,6 +17,8 @@ const TUTORIAL_PACKAGES: &str =
 const OTHER_PACKAGES: &str = "pacemaker,pacemaker-cli-utils,resource-agents,corosync-notifyd,init-system-helpers,\
      drbd-utils,nfs-kernel-server,e2fsprogs,psmisc,dlm-controld,gfs2-utils,sbd,fence-agents,keepalived,\
      rpm,ansible-core,ethtool";
+/// What a server has that the guests lack.
+const SERVER_PACKAGES: &str = "libpam-systemd,network-manager,firewalld,postgresql,man-db";
 const CUSTOMIZE: &str = include_str!("../guest/customize");
 const TO_ARM64: &str = include_str!("../guest/to-arm64");
 
@@ -38,6 +40,15 @@ pub(crate) fn fetch(cache: &CacheDirectory, platform: GuestPlatform) -> Result<P
         Ok(fs::remove_dir_all(tree)?)
     })?;
     Ok(entry.join("root.ext4"))
+}
+
+/// Returns the directory with Debian 13, for the lab's nodes.
+pub(crate) fn fetch_server_tree(cache: &CacheDirectory) -> Result<PathBuf> {
+    let (platform, packages) = (GuestPlatform::Debian13, format!("{TUTORIAL_PACKAGES},{SERVER_PACKAGES}"));
+    let entry: PathBuf = cache.entry(&platform.entry_name("tree"), (&packages, CUSTOMIZE), |dir| {
+        bootstrap(platform, &packages, &dir.join("tree"))
+    })?;
+    Ok(entry.join("tree"))
 }
 
 /// Installs the platform's release for x86-64, whose maintainer scripts the host can run.

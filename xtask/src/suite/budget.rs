@@ -41,6 +41,7 @@ pub(super) const SWEEPS: Phase = phase("sweeps", 1650);
 pub(super) const E2E_RELEASE: Phase = phase("e2e release", 1500);
 pub(super) const E2E_LONG: Phase = phase("e2e long", 1200);
 pub(super) const POSTGRES_18: Phase = phase("postgres 18", 600);
+pub(super) const DEBIAN_13: Phase = phase("debian 13", 900);
 pub(super) const RELEASES: Phase = phase("releases", 180);
 pub(super) const SERIES: Phase = phase("long series", 1500);
 pub(super) const QUICK_FULL: Phase = phase("long quick", 600);

@@ -22,6 +22,8 @@ pub(super) enum FullPart {
     Releases,
     /// The kind postgres with PostgreSQL 18, which micromamba installs from conda-forge
     Postgres18,
+    /// The package and its manual on Debian 13, with NetworkManager and firewalld
+    Debian13,
     /// In guests: the tutorial, the tarball and network drivers
     VmInstall,
     /// In guests: NICs, bonds, VLANs, bridges and VRFs through upgrades and network changes
@@ -61,6 +63,13 @@ impl FullPart {
                     process::build(workspace, Profile::Release, process::E2E_PROGRAMS)
                 }) {
                     runner.newest_postgres(budget::POSTGRES_18);
+                }
+            }
+            Self::Debian13 => {
+                if report.step(budget::BUILD_RELEASE, || {
+                    process::build(workspace, Profile::Release, process::E2E_PROGRAMS)
+                }) {
+                    runner.debian_13(budget::DEBIAN_13);
                 }
             }
             Self::VmInstall => _ = runner.guests(budget::VM_INSTALL, "tutorial,tarball,links,dedicated"),

@@ -1,12 +1,13 @@
 //! Starts the phases of a run in the lab's sandbox, and adds their results to the report.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 
 use super::budget::Phase;
 use super::report::{Report, Tally};
 use super::worker::WorkerTask;
+use crate::dist::{self, DistArgs};
 use crate::process::{self, Profile, Workspace};
 use crate::vm;
 
@@ -87,6 +88,23 @@ impl PhaseRunner<'_> {
                 .arg(self.workspace.lab(Profile::Release).get_program());
             lab.args(["e2e", "--jobs", "2"])
                 .args(["pair", "stale_copies", "drill", "series"].map(|name| format!("postgres/{name}")));
+            self.counted(TIMED, &lab, false)
+        });
+    }
+
+    /// The tests that install the package on nodes with Debian 13.
+    pub(super) fn debian_13(&self, phase: Phase) {
+        self.report.phase(phase, || {
+            let tree =
+                vm::command(self.workspace, &["server-tree".into()])?.stderr(Stdio::inherit()).output()?;
+            ensure!(tree.status.success(), "cannot install Debian 13");
+            let package =
+                dist::make(self.workspace, &DistArgs::default())?.into_iter().next().context("no package")?;
+            let mut lab: Command = self.workspace.program("env");
+            lab.arg(format!("RINGBEAT_IMAGE={}", String::from_utf8_lossy(&tree.stdout).trim()))
+                .arg(format!("RINGBEAT_PACKAGE={}", package.deb.display()))
+                .arg(self.workspace.lab(Profile::Release).get_program());
+            lab.args(["e2e", "--jobs", "1", "--set", "image"]);
             self.counted(TIMED, &lab, false)
         });
     }

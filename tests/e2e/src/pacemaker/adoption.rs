@@ -20,10 +20,6 @@ const PAGE: &str = "../../docs/how-to/migrate-from-pacemaker.md";
 
 pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     let cluster = Cluster::with_resources(ctx, Engine::Corosync)?;
-    for node in cluster.lab.nodes() {
-        // The lab's shortcut for new nodes. A machine that comes from Corosync has no such file.
-        fs::remove_file(node.var().join("views"))?;
-    }
     let holder = cluster.settled(&NODES)?;
     // Stateful rewrites its file at each start, promotion and demotion.
     let roles = || NODES.iter().map(|node| shell(&cluster, node, "stat -c '%n %i %y' /run/Stateful-*"));
@@ -39,9 +35,10 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE))?;
     let lab = &cluster.lab;
     host_tools::install(lab)?;
+    host_tools::remove_cluster(lab)?;
     for shown in ringbeat_manual::commands(&page)? {
         let (who, line) = (shown.machine.as_str(), shown.script.as_str());
-        if !["n1", "all"].contains(&who) || line.ends_with("/etc/default/ringbeat") {
+        if !["n1", "all"].contains(&who) {
             continue;
         }
         if line.contains("cluster takeover") {
@@ -67,7 +64,7 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
             })?;
         }
         for node in if who == "all" { &NODES } else { &NODES[..1] } {
-            let printed: String = shell(&cluster, node, &line.replace("enable --now", "start"))?;
+            let printed: String = shell(&cluster, node, line)?;
             ctx.step(&format!("{node}# {line}\n{printed}"));
             shown.check_output(&printed)?;
         }

@@ -60,6 +60,19 @@ pub(crate) fn install(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
+/// Leaves the nodes as the installation of the package does, for `cluster setup`.
+pub(crate) fn remove_cluster(lab: &Lab) -> Result<()> {
+    for node in lab.nodes() {
+        // The nodes share the machine's /etc/default.
+        run(
+            lab,
+            node.name(),
+            "set -e; rm -rf /etc/ringbeat/* /var/lib/ringbeat/*; cp -a /etc/default default; mount --bind default /etc/default",
+        )?;
+    }
+    Ok(())
+}
+
 /// Runs a script in the node's directory. It must exit with `code` and print `words`.
 pub(crate) fn expect(lab: &Lab, node: &str, script: &str, code: i32, words: &str) -> Result<String> {
     let line = format!(

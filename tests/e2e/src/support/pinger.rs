@@ -2,7 +2,11 @@
 
 use std::{
     net::{IpAddr, UdpSocket},
-    sync::mpsc::{self, Receiver},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+        mpsc::{self, Receiver},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -24,6 +28,8 @@ pub(crate) struct Pinger {
     address: IpAddr,
     replies: Receiver<Instant>,
     last: Instant,
+    /// Requests less replies.
+    unanswered: Arc<AtomicI64>,
     _stop: mpsc::Sender<()>,
 }
 
@@ -45,18 +51,22 @@ impl Pinger {
             .into())
         })??;
         let ((reply, replies), (stop, stopped)) = (mpsc::channel(), mpsc::channel());
+        let unanswered: Arc<AtomicI64> = Arc::default();
+        let count: Arc<AtomicI64> = Arc::clone(&unanswered);
         thread::spawn(move || {
             // Where real-time priorities are refused, the daemons run without them too.
             let _ = enter_fifo(PRIORITY);
             while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
                 let _ = socket.send_to(&[echo, 0, 0, 0, 0, 0, 0, 0], (address, 0));
+                count.fetch_add(1, Ordering::Relaxed);
                 while socket.recv(&mut [0; 8]).is_ok() {
+                    count.fetch_sub(1, Ordering::Relaxed);
                     let _ = reply.send(Instant::now());
                 }
             }
         });
         let last = replies.recv_timeout(PATIENCE).with_context(|| format!("{address} does not answer"))?;
-        Ok(Self { address, replies, last, _stop: stop })
+        Ok(Self { address, replies, last, unanswered, _stop: stop })
     }
 
     /// Waits for one more reply, and returns the longest time between two since the previous call.
@@ -70,6 +80,11 @@ impl Pinger {
             (self.last, longest) = (next, longest.max(next - self.last));
         }
         Ok(longest)
+    }
+
+    /// The pings without a reply since the previous call. One may still be on its way.
+    pub(crate) fn take_lost(&self) -> i64 {
+        self.unanswered.swap(0, Ordering::Relaxed).max(0)
     }
 
     /// Fails if the address has had an outage since the previous call of this or of [`Self::outage`].

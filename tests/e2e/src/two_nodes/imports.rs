@@ -54,16 +54,14 @@ impl Migration {
         let lab = Lab::up(LabSpec { nodes, addresses: Vec::new(), ..ctx.spec() })?;
         let directory = lab.dir().join("migration");
         fs::create_dir_all(directory.join("resource.d"))?;
-        // As after the installation of the package.
-        lab.nodes().try_for_each(|node| fs::remove_file(node.etc().join("authkey")))?;
-        fs::write(directory.join("default"), "START=no\n")?;
+        host_tools::install(&lab)?;
+        host_tools::remove_cluster(&lab)?;
         let path = directory.display().to_string();
         let page =
             fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/how-to").join(page))?
                 .replace("192.0.2.", "10.78.0.")
                 .replace("eth0", "svc0")
                 .replace("/usr/local/bin", &path)
-                .replace("/etc/default/ringbeat", &format!("{path}/default"))
                 .replace("/etc/ha.d", &path)
                 .replace("10.78.0.254", &lab.client().service_address()?);
         Ok(Self { lab, directory, page })
@@ -103,24 +101,11 @@ impl Migration {
         Ok(())
     }
 
-    /// The nodes have neither systemd nor sshd.
     fn command(&self, node: &Node<'_>, shown: &ShownCommand) -> Result<()> {
-        let script = match shown.script.split(' ').collect::<Vec<_>>()[..] {
-            ["systemctl", "enable", "--now", "ringbeatd"] => {
-                self.run(node.name(), "grep -x START=yes default")?;
-                node.start(&StartOptions::default())?;
-                return node.wait_ready(SOON);
-            }
-            ["systemctl", "disable", "--now", "heartbeat"] => {
-                format!("ip address flush dev svc0 to {ADDRESS}")
-            }
-            ["scp", "-p", file, target] => {
-                let peer = target.strip_suffix(":/etc/ringbeat/").context("an unknown target of scp")?;
-                format!("cp -p {file} {}", self.lab.node(peer)?.etc().display())
-            }
-            _ => return shown.check_output(&self.run(node.name(), &shown.script)?),
-        };
-        self.run(node.name(), &script).map(drop)
+        if shown.script == "systemctl disable --now heartbeat" {
+            return self.run(node.name(), &format!("ip address flush dev svc0 to {ADDRESS}")).map(drop);
+        }
+        shown.check_output(&self.run(node.name(), &shown.script)?)
     }
 
     fn switch_over(&self, heading: &str) -> Result<()> {
@@ -162,7 +147,6 @@ pub(super) fn keepalived(ctx: &mut Ctx) -> Result<()> {
         start_keepalived(&lab.node(node)?, &it.directory.join(format!("{node}.conf")))?;
     }
     it.follow("Convert the files")?;
-    host_tools::install(lab)?;
     it.switch_over("Try it, and take over")?;
     it.logs("n1", "INSTANCE web MASTER 150 1 1")?;
     it.logs("n2", "INSTANCE web BACKUP 100 0 0")?;

@@ -17,7 +17,7 @@ use rustix::mount::{
     MountFlags, MountPropagationFlags, mount, mount_bind, mount_bind_recursive, mount_change, mount_move,
 };
 
-use super::{cgroups, corosync, state, systemd, topology};
+use super::{cgroups, corosync, image, state, systemd, topology};
 use crate::sys::{
     process::{ProcessId, in_own_session, reap_forever},
     spaces,
@@ -77,7 +77,10 @@ pub fn init_main(name: &str, home: &Path) -> Result<()> {
     if line.trim() != GO {
         return Ok(());
     }
-    if let Err(error) = settle(name, home) {
+    // A node with an image no longer sees its home.
+    let (has_systemd, has_image): (bool, bool) = (systemd::is_installed(home), image::is_installed(home));
+    if let Err(error) = settle(name, home).and_then(|()| if has_image { image::enter(home) } else { Ok(()) })
+    {
         println!("{error:#}");
         return Err(error);
     }
@@ -86,8 +89,8 @@ pub fn init_main(name: &str, home: &Path) -> Result<()> {
     let null: OwnedFd = OpenOptions::new().read(true).write(true).open("/dev/null")?.into();
     rustix::stdio::dup2_stdin(&null)?;
     rustix::stdio::dup2_stdout(&null)?;
-    if systemd::is_installed(home) {
-        return Err(systemd::execute());
+    if has_systemd {
+        return Err(systemd::execute(has_image));
     }
     reap_forever()
 }

@@ -4,6 +4,7 @@ pub mod cgroups;
 mod config;
 mod corosync;
 mod faults;
+mod image;
 mod init;
 mod launch;
 pub mod logs;
@@ -101,6 +102,9 @@ pub struct LabSpec {
     /// Boots each node like an [installed server](systemd).
     #[serde(default)]
     pub systemd: bool,
+    /// With `systemd`: each node boots this root file system with its own units, in place of the machine's.
+    #[serde(default)]
+    pub image: Option<PathBuf>,
     /// What `systemd-detect-virt` answers on nodes without systemd. Without it they are physical machines, wherever the lab runs.
     #[serde(default)]
     pub hypervisor: Option<String>,
@@ -132,6 +136,7 @@ impl Default for LabSpec {
             corosync: None,
             daemon: None,
             systemd: false,
+            image: None,
             hypervisor: None,
         }
     }
@@ -384,6 +389,9 @@ fn build(dir: &Path, spec: &LabSpec) -> Result<()> {
     config::write(dir, spec)?;
     for name in (1..=spec.nodes).filter(|_| spec.systemd).map(node_name) {
         systemd::install(&dir.join(&name), &name, &dir.join(format!("log/{name}.log")))?;
+        if let Some(image) = &spec.image {
+            image::install(&dir.join(&name), image)?;
+        }
     }
     init::release(waiting)?;
     spaces::within(switch, NETWORK, || topology::ip_batch(&topology::bridges(spec)))??;

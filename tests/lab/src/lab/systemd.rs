@@ -30,6 +30,8 @@ pub const REQUIRED_FILES: [&str; 4] = [
 ];
 
 const DAEMON_UNIT: &str = "ringbeatd.service";
+/// How far a node with an image boots by itself.
+const IMAGE_TARGET: &str = "basic.target";
 /// The daemon's command line, as a script.
 const DAEMON_SCRIPT: &str = "run/ringbeatd-command";
 /// Units that are taken from the machine.
@@ -161,11 +163,16 @@ fn mount_devices(home: &Path) -> Result<()> {
 }
 
 /// Replaces process 1 by systemd. Returns only if that fails.
-pub(super) fn execute() -> anyhow::Error {
+pub(super) fn execute(has_image: bool) -> anyhow::Error {
     let mut systemd = Command::new(SYSTEMD);
     systemd.args(["--log-target=console", "--log-level=notice", "--show-status=no"]).stdin(Stdio::null());
-    systemd.env_clear().envs([
-        ("container", "ringbeat-lab"),
+    systemd.env_clear().env("container", "ringbeat-lab");
+    if has_image {
+        // The interfaces come later than this. The test then starts multi-user.target.
+        return anyhow::Error::new(systemd.arg(format!("--unit={IMAGE_TARGET}")).exec())
+            .context("cannot run systemd");
+    }
+    systemd.envs([
         ("SYSTEMD_UNIT_PATH", "/run/systemd/transient:/etc/systemd/system:/run/systemd/system"),
         ("SYSTEMD_GENERATOR_PATH", "/nonexistent"),
         ("SYSTEMD_ENVIRONMENT_GENERATOR_PATH", "/nonexistent"),
@@ -216,7 +223,8 @@ impl Node<'_> {
         }
         let socket: PathBuf = self.root()?.join("run/systemd/private");
         poll_until(&format!("systemd listens on {}", self.name), || Ok(socket.exists()))?;
-        self.systemctl(&["start", "default.target"]).map(drop)
+        let target: &str = if self.lab.spec().image.is_some() { IMAGE_TARGET } else { "default.target" };
+        self.systemctl(&["start", target]).map(drop)
     }
 
     /// Starts the packaged unit with this command line, and waits until it has a daemon or has given up.

@@ -35,7 +35,7 @@ pub(super) fn set_up(cluster: &mut TestCluster) -> Result<()> {
              --availability-first --write converted
         sed -i '/^.cluster.$/a daemon_stall_ms = 3600000' converted/ringbeat.toml",
     )?;
-    PageSection::find(PAGE, "Start the cluster")?.replace("all#", "both#").follow(cluster)?;
+    PageSection::find(PAGE, "Start the cluster")?.follow(cluster)?;
     cluster.wait_for_command(1, "ringbeat status | grep '^ring: *operational'; ringbeat status")?;
     takeover::counted(cluster, |cluster| PageSection::find(PAGE, "Try it, and take over")?.follow(cluster))?;
     wait_for_director(cluster, 1)?;

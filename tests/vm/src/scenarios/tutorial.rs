@@ -59,6 +59,8 @@ pub(super) fn follow(cluster: &mut TestCluster) -> Result<()> {
         let command: &str = &shown.script;
         println!("      {}: {command}", shown.machine);
         match target {
+            // The guests have no firewall.
+            PromptTarget::All if command.starts_with("firewall-cmd") => {}
             PromptTarget::All => {
                 cluster.power_on()?;
                 let printed: String = cluster.run_all(command)?.join("\n");

@@ -4,6 +4,7 @@ mod adoption;
 mod client;
 mod costs;
 mod guests;
+pub(crate) mod installed;
 mod mistakes;
 mod outages;
 
