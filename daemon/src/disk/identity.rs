@@ -56,6 +56,15 @@ pub(crate) fn record_keys(config: &Config, keys: &Keys) -> Result<(), Refusal> {
     written.map_err(|error| Refusal::because(Exit::State, format!("{}: {error}", path.display())))
 }
 
+/// The name of the cluster whose state a directory has.
+pub(super) fn recorded_name(directory: &Path) -> Option<String> {
+    read_key_ids(directory).map(|ids| ids.name)
+}
+
+fn read_key_ids(directory: &Path) -> Option<KeyIds> {
+    serde_json::from_str(&StateFile::durable(directory.join(FILE)).text()).ok()
+}
+
 /// The cluster that a daemon is about to start in.
 pub(crate) struct ClusterIdentity<'a> {
     pub(crate) state: &'a Path,
@@ -72,8 +81,7 @@ impl<'a> ClusterIdentity<'a> {
 
     /// The name of the cluster that the state belongs to, if that is another one.
     pub(crate) fn former(&self) -> Option<String> {
-        let ids: Option<KeyIds> =
-            serde_json::from_str(&StateFile::durable(self.state.join(FILE)).text()).ok();
+        let ids: Option<KeyIds> = read_key_ids(self.state);
         let saved = electorate::saved_config(self.state, hostname().as_deref());
         let name =
             saved.as_ref().map(|it| it.cluster().name()).or(ids.as_ref().map(|it| it.name.as_str()))?;

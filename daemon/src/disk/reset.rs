@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use ringbeat_core::node::state_files::DurableFile;
 
-use super::identity::{CLUSTER_FILES, former_directory, move_files, set_all_aside};
+use super::identity::{CLUSTER_FILES, former_directory, move_files, recorded_name, set_all_aside};
 use super::persist::lock_file;
 use crate::process::exit::{Exit, Refusal};
 
@@ -47,7 +47,7 @@ pub(crate) fn reset(state: &Path, part: StatePart) -> Result<PathBuf, Refusal> {
 pub(crate) fn restore(state: &Path, former: &Path) -> Result<PathBuf, Refusal> {
     let _lock: File = lock_file(&state.join("lock"))?;
     let former: PathBuf = state.join(former);
-    // A store from another node, or from before a later one, would take back what this node has acknowledged.
+    // A store from another node, or from before a later one of the same cluster, would take back what this node has acknowledged.
     let is_own: bool =
         former.canonicalize().is_ok_and(|path| path.parent() == state.canonicalize().ok().as_deref());
     let is_whole: bool =
@@ -57,6 +57,13 @@ pub(crate) fn restore(state: &Path, former: &Path) -> Result<PathBuf, Refusal> {
             "{} does not hold a whole former state of this node; name a directory former-NAME-TIME of {}",
             former.display(),
             state.display()
+        );
+        return Err(Refusal::because(Exit::State, text));
+    }
+    if let Some(name) = recorded_name(state).filter(|name| recorded_name(&former).as_ref() == Some(name)) {
+        let text: String = format!(
+            "this node has run in a cluster named {name} since then, and may have stored later changes for it. If \
+             that was another cluster of the same name, run `ringbeatd --reset all` first"
         );
         return Err(Refusal::because(Exit::State, text));
     }
@@ -110,6 +117,19 @@ mod tests {
         let _daemon = lock_file(&state.path().join("lock")).unwrap();
         assert_eq!(reset(state.path(), StatePart::All).unwrap_err().exit, Exit::Running);
         assert_eq!(present(state.path()), FILES);
+    }
+
+    #[test]
+    fn a_later_store_of_the_same_cluster_stays() {
+        let ids = r#"{"name":"web","keys":[1]}"#;
+        let state = state_with(ids);
+        let earlier = former_directory(state.path(), "web");
+        set_all_aside(state.path(), &earlier).unwrap();
+        for name in FILES {
+            fs::write(state.path().join(name), ids).unwrap();
+        }
+        assert!(restore(state.path(), &earlier).is_err());
+        assert_eq!(present(&earlier), FILES);
     }
 
     #[test]

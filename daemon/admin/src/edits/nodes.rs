@@ -47,11 +47,14 @@ fn keep_plug(device: &mut dyn TableLike, old: &str, new: &str) {
     let is_for_node: bool = nodes.is_none_or(|nodes| nodes.iter().any(|name| name.as_str() == Some(old)));
     let agent: &str = device.get("agent").and_then(Item::as_str).unwrap_or_default();
     let goes_by_host_name: bool = agent.rsplit('/').next().is_some_and(|name| BY_HOST_NAME.contains(&name));
+    let parameters: Option<&dyn TableLike> = device.get("parameters").and_then(Item::as_table_like);
+    let has_outlet: bool = parameters.is_some_and(|given| given.contains_key("plug") || given.contains_key("port"));
+    let uses_name: bool = is_for_node && !goes_by_host_name && !has_outlet;
     let plugs: Option<&mut dyn TableLike> = device.get_mut("plugs").and_then(Item::as_table_like_mut);
     let is_renamed: bool = plugs.as_ref().is_some_and(|plugs| plugs.contains_key(new));
     let plug: Option<Value> = plugs.and_then(|plugs| plugs.remove(old)?.into_value().ok());
     if let Some(plug) =
-        plug.or_else(|| (is_for_node && !goes_by_host_name && !is_renamed).then(|| old.into()))
+        plug.or_else(|| (uses_name && !is_renamed).then(|| old.into()))
     {
         set(device, &["plugs", new], plug);
     }
@@ -107,6 +110,12 @@ plugs = { ash = "1", NAME = "3" }
 name = "disk"
 agent = "fence_sbd"
 nodes = ["NAME"]
+
+[[fence_device]]
+name = "guest"
+agent = "fence_virsh"
+nodes = ["NAME"]
+parameters = { plug = "vm-42" }
 
 [[fence_device]]
 name = "other"

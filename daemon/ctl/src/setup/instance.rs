@@ -103,7 +103,9 @@ pub(super) fn select(shell: &mut NodeShell, cluster: &str) -> Result<Vec<Config>
         format!("cd {} 2>/dev/null && ls -d -- *.toml 2>/dev/null || :", shell_path(CONFIG_DIRECTORY));
     let names: String = shell.check("list the node configurations", &script)?;
     let shared = DaemonInstance::SharedWitness { cluster: cluster.to_owned() };
-    let (mut others, mut main_cluster, mut has_own_file) = (Vec::new(), None::<String>, false);
+    let (mut others, mut main_cluster) = (Vec::new(), None::<String>);
+    // An interrupted removal has renamed the file, and must not go on with the main daemon.
+    let mut has_own_file: bool = files::read(shell, &(shared.config_path() + ".removed"))?.is_some();
     for path in names.lines().filter(|name| !name.is_empty()).map(|name| format!("{CONFIG_DIRECTORY}/{name}"))
     {
         let contents: Option<Vec<u8>> = files::read(shell, &path)?;

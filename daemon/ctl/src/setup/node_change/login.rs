@@ -14,6 +14,8 @@ use super::super::{files, instance};
 use super::plan::{is_named, refusal};
 use crate::output::Output;
 
+const WRONG_MACHINE_HELP: &str = "fix the name resolution, or set HostName in ~/.ssh/config";
+
 pub(super) fn local_shell() -> Result<NodeShell, SetupError> {
     NodeShell::open(&SshTarget::of("localhost", None)?, true, true)
 }
@@ -44,6 +46,11 @@ pub(super) fn identified(
     }
     let (hostname, path): (String, String) = (hostname(&mut shell)?, shell.instance.config_path());
     let file: ExistingConfig = read(&mut shell, &path)?;
+    if let Some(other) = file.cluster_name().filter(|other| *other != cluster) {
+        let message: String =
+            format!("`ssh {}` leads to {hostname}, which is a node of the cluster {other}", shell.target);
+        return Err(refusal(message, WRONG_MACHINE_HELP));
+    }
     let is_node: bool = match file.for_host(&hostname) {
         Some(config) => config.own().name() == name,
         None => is_named(name, &hostname) || former_config(&mut shell, cluster, name)?.is_some(),
@@ -52,7 +59,7 @@ pub(super) fn identified(
         return Ok(shell);
     }
     let message: String = format!("`ssh {}` leads to {hostname}, which is not the node {name}", shell.target);
-    Err(refusal(message, "fix the name resolution, or set HostName in ~/.ssh/config"))
+    Err(refusal(message, WRONG_MACHINE_HELP))
 }
 
 /// The node configuration with which this machine has been the node `name`, whatever its host name is now.

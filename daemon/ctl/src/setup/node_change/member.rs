@@ -242,6 +242,14 @@ pub(super) fn check_idle(shell: &mut NodeShell) -> Result<(), SetupError> {
     Ok(())
 }
 
+/// Refuses a node whose daemon would be left stopped, because its release has no `--reset`.
+pub(super) fn check_can_reset(shell: &mut NodeShell) -> Result<(), SetupError> {
+    shell.check("reset the state", "ringbeatd --reset store --help").map(drop).map_err(|mut error| {
+        error.help = "nothing was changed; upgrade Ringbeat on that node first".to_owned();
+        error
+    })
+}
+
 /// Shuts a node down cleanly, which moves its resources.
 pub(super) fn stop(shell: &mut NodeShell) -> Result<(), SetupError> {
     let task = "stop ringbeatd";

@@ -63,9 +63,14 @@ pub(super) fn node_list_edit(
     for name in &request.remove {
         let Some(node) = quorum.nodes.iter().find(|node| node.name == *name) else {
             let names: Vec<&str> = quorum.nodes.iter().map(|node| node.name.as_str()).collect();
+            let rest: &str = if request.is_off {
+                "; if you have interrupted its removal, it may still have a valid key: run `ringbeat key rotate`"
+            } else {
+                ""
+            };
             return Err(refusal(
                 format!("there is no node {name}"),
-                format!("the nodes are: {}", names.join(", ")),
+                format!("the nodes are: {}{rest}", names.join(", ")),
             ));
         };
         let is_rebuilt = machines.iter().any(|machine| is_named(name, &machine.name));

@@ -15,7 +15,7 @@ use super::super::shell::NodeShell;
 use super::super::verify::{ask, check_store, query};
 use super::super::{confirm, install};
 use super::login::{local_shell, log_in};
-use super::member::Member;
+use super::member::{Member, check_can_reset};
 use super::options::CommonOptions;
 use super::plan::refusal;
 use super::{DEPARTURE_TIMEOUT, POLL_INTERVAL, check_leaver};
@@ -48,9 +48,13 @@ pub(crate) fn run(output: Output, options: &ResetStoreOptions) -> Result<Exit, F
     let mut shell: NodeShell =
         log_in(output, common.user.as_deref(), own.config.cluster().name(), (name, node.witness()))?;
     let quorum: QuorumReport = ask(&mut own.shell, "quorum")?;
-    if quorum.nodes.iter().any(|node| node.name == *name && node.member) {
+    check_can_reset(&mut shell)?;
+    // A foreign store has no other remedy, even if quorum is lost until the node is back.
+    let is_foreign: bool =
+        ask::<StateReport>(&mut own.shell, "config show")?.standing == StoreState::Strangers;
+    if !is_foreign && quorum.nodes.iter().any(|node| node.name == *name && node.member) {
         check_quorum_without(&mut own.shell, &quorum, std::slice::from_ref(name))?;
-        // The nodes' states are unknown while a foreign store keeps the cluster from reading its configuration.
+        // The nodes' states are unknown while the cluster cannot read its configuration.
         if own.unsettled_store()?.is_none() && !own.config.own().witness() {
             check_leaver(&mut own, name, true)?;
         }
@@ -67,7 +71,7 @@ pub(crate) fn run(output: Output, options: &ResetStoreOptions) -> Result<Exit, F
         if !common.yes {
             confirm(output)?;
         }
-        reset(output, &mut own, &mut shell, options)?;
+        reset(output, &mut own, &mut shell, options, is_foreign)?;
     }
     let outcome: &str = if common.check { "planned" } else { "done" };
     output.value(&json!({ "outcome": outcome, "node": name }), |_, _| {
@@ -85,10 +89,9 @@ fn reset(
     own: &mut Member,
     shell: &mut NodeShell,
     options: &ResetStoreOptions,
+    is_foreign: bool,
 ) -> Result<(), SetupError> {
     let name: &str = &options.name;
-    let is_foreign: bool =
-        ask::<StateReport>(&mut own.shell, "config show")?.standing == StoreState::Strangers;
     output.narrate(|_| format!("Stopping {name}\n"));
     install::stop(shell)?;
     let mut standing: Option<String> = None;
@@ -98,14 +101,16 @@ fn reset(
             standing = own.unsettled_store()?;
             Ok(standing.is_none() && quorum.nodes.iter().all(|node| node.name != name || !node.member))
         })?;
-    if is_spare {
-        let moved: String =
-            shell.check("set the store aside", &shell.instance.command("ringbeatd --reset store"))?;
-        output.narrate(|_| format!("{name}: {}\n", moved.trim()));
+    let script: String = shell.instance.command("ringbeatd --reset store");
+    let moved = is_spare.then(|| shell.check("set the store aside", &script)).transpose();
+    if let Ok(Some(answer)) = &moved {
+        output.narrate(|_| format!("{name}: {}\n", answer.trim()));
     }
 
+    // The daemon starts again whatever has become of the store.
     output.narrate(|_| format!("Starting {name}\n"));
     install::start(shell, &[NodeAction::Start])?;
+    moved?;
     if !is_spare {
         let message: String = format!(
             "without {name}, the store is {}, so {name} may have the only copy of a change; its store was kept",

@@ -51,8 +51,9 @@ impl Shrink {
 
         let others = next.nodes().iter().filter(|node| node.id() != next.own().id()).map(|node| {
             let user: Option<&str> = request.common.user.as_deref();
-            let member: Member =
+            let mut member: Member =
                 Member::read(log_in(output, user, next.cluster().name(), (node.name(), node.witness()))?)?;
+            member::check_can_reset(&mut member.shell)?;
             let (text, config) = plan::edited(&edit, &member.text, &member.config, version)?;
             plan::check_alike(&next, &config).map(|()| (member, text))
         });

@@ -18,7 +18,7 @@ use self::readiness::Allowance;
 use super::super::confirm;
 use super::super::error::{ErrorKind, SetupError};
 use super::super::files::shell_path;
-use super::super::install;
+use super::super::{install, instance};
 use super::super::options::SshTarget;
 use super::super::plan::NodeAction;
 use super::super::shell::{NodeShell, STEP_TIMEOUT};
@@ -120,7 +120,7 @@ pub(crate) fn run(output: Output, options: &RebootOptions) -> Result<Exit, Failu
     let mut job: RollingReboot<'_> = RollingReboot::connect(output, options)?;
     let mut notes: Vec<String> = Vec::new();
     let was_begun: bool = job.select(&mut notes)?;
-    let order: Vec<usize> = job.order()?;
+    let order: Vec<usize> = job.order(was_begun)?;
     if !was_begun {
         job.check_all(&order, &mut notes)?;
     }
@@ -150,7 +150,10 @@ pub(crate) fn run(output: Output, options: &RebootOptions) -> Result<Exit, Failu
         _ => format!("Done with {}. The cluster is healthy.\n", report.nodes.join(", ")),
     })?;
     if let Some(own) = own.filter(|_| !options.check) {
-        job.shell(own)?.check("reboot", "systemctl reboot")?;
+        job.shell(own)?.check("reboot", "systemctl reboot").map_err(|mut error| {
+            error.help = "all other steps are done, and ringbeatd is stopped here: reboot this node yourself".to_owned();
+            error
+        })?;
     }
     Ok(Exit::Fine)
 }
@@ -217,9 +220,13 @@ impl<'a> RollingReboot<'a> {
             ));
         }
         for node in self.nodes.iter_mut().filter(|node| is_named(node) && node.stage.is_none()) {
+            let is_shared: bool = match &mut node.shell {
+                Some(shell) if node.is_witness => !instance::select(shell, &self.cluster)?.is_empty(),
+                _ => false,
+            };
             if was_begun {
                 notes.push(format!("{} is done, or was not part of that run, and is left out", node.name));
-            } else if options.all && node.shell.as_ref().is_some_and(|shell| shell.instance.is_shared()) {
+            } else if options.all && is_shared {
                 notes.push(format!(
                     "{} serves other clusters too, and is left out; name it to reboot it",
                     node.name
@@ -232,15 +239,31 @@ impl<'a> RollingReboot<'a> {
     }
 
     /// A node that is under way comes first, and this node last. Of the others, those that run little go first, so that most resources move to a patched node.
-    fn order(&mut self) -> Result<Vec<usize>, SetupError> {
+    fn order(&mut self, was_begun: bool) -> Result<Vec<usize>, SetupError> {
         let snapshot: ClusterSnapshot = ask(self.server(None)?, "mon -1")?;
+        let seen = |node: &RebootNode| snapshot.nodes.iter().find(|seen| seen.name == node.name);
+        let is_under_way = |node: &RebootNode| {
+            node.stage == Some(RebootStage::Begun) || seen(node).is_some_and(|seen| seen.standby)
+        };
         let mut order: Vec<usize> =
             (0..self.nodes.len()).filter(|&index| self.nodes[index].stage.is_some()).collect();
         order.sort_by_key(|&index| {
             let node: &RebootNode = &self.nodes[index];
-            let seen = snapshot.nodes.iter().find(|seen| seen.name == node.name);
-            (node.is_own, node.stage, seen.map(|seen| (!seen.standby, seen.resources)))
+            (!is_under_way(node), node.is_own, seen(node).map(|seen| seen.resources))
         });
+
+        let Some(first) = order.first().map(|&index| &self.nodes[index]).filter(|node| is_under_way(node)) else {
+            return Ok(order);
+        };
+        if !was_begun {
+            // The job would end a standby that the administrator has set.
+            let help: &str = "nothing was changed; end the standby, or leave that node out and reboot it by hand";
+            return Err(refusal(format!("{} is in standby", first.name), help));
+        }
+        if first.is_own && order.len() > 1 && !self.options.no_reboot {
+            let message: String = format!("{} is in turn, and its reboot would end this command", first.name);
+            return Err(refusal(message, "repeat the command on another node"));
+        }
         Ok(order)
     }
 
@@ -261,12 +284,10 @@ impl<'a> RollingReboot<'a> {
             }
             let is_witness: bool = self.nodes[index].is_witness;
             let forecast = readiness::forecast(self.server(Some(index))?, &name, is_witness)?;
-            if !force && !forecast.outages.is_empty() {
-                let help: &str =
-                    "nothing was changed; let another node run them, leave that node out, or add --force";
-                return Err(refusal(format!("resources would suffer without {name}"), help)
-                    .quoting(&forecast.outages.join("\n")));
-            }
+            forecast.check(&name, force).map_err(|mut error| {
+                error.help = format!("nothing was changed; {}", error.help);
+                error
+            })?;
             notes.extend(
                 forecast.outages.iter().chain(&forecast.risks).map(|text| format!("without {name}: {text}")),
             );
@@ -287,6 +308,10 @@ impl<'a> RollingReboot<'a> {
             }
             self.set_stage(&[index], Some(RebootStage::Begun))?;
         }
+        // Another node may have failed while the command ran, or since the interruption.
+        if !self.options.no_reboot && self.votes_until_reboot(index)? {
+            self.wait_healthy(index, Allowance::Standby(&name), Duration::ZERO)?;
+        }
         if is_own && !self.options.no_reboot {
             return self.leave(index);
         }
@@ -301,6 +326,16 @@ impl<'a> RollingReboot<'a> {
         self.set_stage(&[index], None)
     }
 
+    /// Whether the node is a member, and has yet to reboot.
+    fn votes_until_reboot(&mut self, index: usize) -> Result<bool, SetupError> {
+        let quorum: ringbeat_control::QuorumReport = ask(self.server(Some(index))?, "quorum")?;
+        let node: &mut RebootNode = &mut self.nodes[index];
+        let is_member: bool = quorum.nodes.iter().any(|voter| voter.name == node.name && voter.member);
+        // A node that does not answer may not have rebooted.
+        let has_rebooted: bool = node.shell.as_mut().is_some_and(|shell| has_rebooted(shell).unwrap_or(false));
+        Ok(is_member && !has_rebooted)
+    }
+
     /// Moves the resources off a node, once the cluster can do without it.
     fn empty(&mut self, index: usize) -> Result<(), SetupError> {
         let (name, is_witness): (String, bool) =
@@ -311,18 +346,8 @@ impl<'a> RollingReboot<'a> {
         }
         // A replica may still be catching up from its own reboot.
         let (force, wait): (bool, Duration) = (self.options.force, self.options.wait.0);
-        let outages = || Ok(readiness::forecast(self.server(Some(index))?, &name, false)?.outages);
-        let is_pending = |outages: &Result<Vec<String>, SetupError>| {
-            !force && outages.as_ref().is_ok_and(|lines| !lines.is_empty())
-        };
-        let outages: Vec<String> = poll::retry_while(wait, POLL_INTERVAL, outages, is_pending)?;
-        if !force && !outages.is_empty() {
-            return Err(refusal(
-                format!("resources would suffer without {name}"),
-                "let another node run them, or add --force",
-            )
-            .quoting(&outages.join("\n")));
-        }
+        let forecast = || Ok(readiness::forecast(self.server(Some(index))?, &name, false)?.check(&name, force));
+        poll::retry_while(wait, POLL_INTERVAL, forecast, |checked: &Result<_, SetupError>| matches!(checked, Ok(Err(_))))??;
 
         self.say(&format!("Moving the resources off {name}"));
         let script: String = format!(
@@ -382,16 +407,13 @@ impl<'a> RollingReboot<'a> {
     fn reboot(&mut self, index: usize) -> Result<(), SetupError> {
         let (name, is_witness): (String, bool) =
             (self.nodes[index].name.clone(), self.nodes[index].is_witness);
-        let is_marked: String = format!("test -e {}", shell_path(BOOT_MARK));
-        let has_rebooted = |shell: &mut NodeShell| {
-            shell.run("reboot", &is_marked, STEP_TIMEOUT).map(|marked| !marked.succeeded)
-        };
         let target: SshTarget = SshTarget::of(&name, self.options.user.as_deref())?;
         self.say(&format!("Rebooting {name}"));
 
         // An interrupted run may not have come as far as the reboot. A node that is shutting down is not asked again.
         let request: String = format!(
-            "[ \"$(systemctl is-system-running)\" = stopping ] || {{ ! {is_marked} || systemctl reboot; }}"
+            "[ \"$(systemctl is-system-running)\" = stopping ] || {{ ! test -e {} || systemctl reboot; }}",
+            shell_path(BOOT_MARK)
         );
         let (mut shell, mut is_requested): (Option<NodeShell>, bool) =
             (self.nodes[index].shell.take(), false);
@@ -551,6 +573,11 @@ impl<'a> RollingReboot<'a> {
     fn say(&self, step: &str) {
         self.output.narrate(|_| format!("{step}\n"));
     }
+}
+
+fn has_rebooted(shell: &mut NodeShell) -> Result<bool, SetupError> {
+    let script: String = format!("test -e {}", shell_path(BOOT_MARK));
+    shell.run("reboot", &script, STEP_TIMEOUT).map(|marked| !marked.succeeded)
 }
 
 fn nodes_of(config: &Config) -> Vec<RebootNode> {

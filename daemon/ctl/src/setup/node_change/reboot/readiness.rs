@@ -4,7 +4,7 @@ use ringbeat_admin::shell::quoted;
 use ringbeat_control::{ClusterSnapshot, MemberState, NodeSnapshot, Problem, QuorumReport};
 use serde::Deserialize;
 
-use crate::setup::error::SetupError;
+use crate::setup::error::{ErrorKind, SetupError};
 use crate::setup::lifecycle::check_quorum_without;
 use crate::setup::shell::{NodeShell, STEP_TIMEOUT};
 use crate::setup::verify::{ask, failure, query};
@@ -20,10 +20,29 @@ pub(super) enum Allowance<'a> {
 /// What the standby of a node would cost.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct StandbyForecast {
-    /// A resource would stop, or lose its primary or a replica for good.
+    /// A resource would stop, or lose a replica for good.
     pub(super) outages: Vec<String>,
+    /// The resources whose primary no replica could replace.
+    unreplaced: Vec<String>,
     /// The command's warnings.
     pub(super) risks: Vec<String>,
+}
+
+impl StandbyForecast {
+    /// `force` accepts outages, but not the loss of the only current copy.
+    pub(super) fn check(&self, name: &str, force: bool) -> Result<(), SetupError> {
+        if !self.unreplaced.is_empty() {
+            let message: String =
+                format!("without {name}, {} would have no promoted instance", self.unreplaced.join(", "));
+            return Err(SetupError::new(ErrorKind::Refused, message, "let a replica catch up, or leave that node out"));
+        }
+        if force || self.outages.is_empty() {
+            return Ok(());
+        }
+        let help: &str = "let another node run them, leave that node out, or add --force";
+        Err(SetupError::new(ErrorKind::Refused, format!("resources would suffer without {name}"), help)
+            .quoting(&self.outages.join("\n")))
+    }
 }
 
 /// The needed part of a change's preview.
@@ -121,7 +140,7 @@ pub(super) fn forecast(
         .lines()
         .filter(|line| !line.is_empty())
         .map(|line| line.trim_start_matches("ringbeat: ").to_owned());
-    Ok(StandbyForecast { outages: outages(&preview), risks: risks.collect() })
+    Ok(StandbyForecast { outages: outages(&preview), unreplaced: unreplaced_primaries(&preview), risks: risks.collect() })
 }
 
 fn outages(preview: &ChangePreview) -> Vec<String> {
@@ -137,6 +156,11 @@ fn outages(preview: &ChangePreview) -> Vec<String> {
             .iter()
             .map(|stranded| format!("{} would run on no node: {}", stranded.resource, stranded.reason)),
     );
+    lines
+}
+
+fn unreplaced_primaries(preview: &ChangePreview) -> Vec<String> {
+    let Some(outlook) = &preview.then else { return Vec::new() };
     let with_task = |task: &'static str| {
         outlook
             .steps
@@ -144,10 +168,7 @@ fn outages(preview: &ChangePreview) -> Vec<String> {
             .filter(move |step| step.task == task)
             .filter_map(|step| step.resource.as_deref()?.split(':').next())
     };
-    let unreplaced =
-        with_task("demote").filter(|name| with_task("promote").all(|promoted| promoted != *name));
-    lines.extend(unreplaced.map(|name| format!("{name} would have no promoted instance")));
-    lines
+    with_task("demote").filter(|name| with_task("promote").all(|promoted| promoted != *name)).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -200,15 +221,14 @@ mod tests {
         let with = |steps: &[(&str, &str)]| {
             let steps: Vec<_> =
                 steps.iter().map(|(task, resource)| json!({ "task": task, "resource": resource })).collect();
-            outages(
+            unreplaced_primaries(
                 &serde_json::from_value(json!({ "remarks": [], "then": { "steps": steps, "stranded": [] } }))
                     .unwrap(),
             )
         };
         assert!(with(&[("demote", "db:0"), ("promote", "db:1")]).is_empty());
-        assert_eq!(
-            with(&[("demote", "db:0"), ("promote", "other:1")]),
-            ["db would have no promoted instance"]
-        );
+        let unreplaced = with(&[("demote", "db:0"), ("promote", "other:1")]);
+        let forced = StandbyForecast { unreplaced, ..StandbyForecast::default() }.check("n1", true);
+        assert!(forced.unwrap_err().to_string().contains("without n1, db would have no promoted instance"));
     }
 }

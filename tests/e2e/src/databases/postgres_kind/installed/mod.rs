@@ -204,6 +204,7 @@ fn reboot(ctx: &mut Ctx) -> Result<()> {
         servers.is_ok("n1", "")?;
         servers.run("n1", "cluster reboot n2 n3 --yes --run 'echo no mirror; exit 7'", 1, "no mirror")?;
         servers.run("n1", "cluster reboot n1 --yes", 1, "an earlier run has left n2, n3")?;
+        servers.run("n2", &all, 1, "repeat the command on another node")?;
 
         // One of n2's links does not come up at its next boot.
         let unit: &str = "[Unit]\nBefore=ringbeatd.service\n[Service]\nType=oneshot\nExecStart=/bin/ip link set hb1 down\n[Install]\nWantedBy=multi-user.target";
