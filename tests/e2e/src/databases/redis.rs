@@ -140,6 +140,10 @@ pub(super) fn pair(ctx: &mut Ctx) -> Result<()> {
     let spec = LabSpec { nodes: 2, ..systemd::servers(ctx)? };
     let cluster = Cluster::without_daemons(spec, &REDIS.installation, Page::read(REDIS.page)?)?;
     cluster.start_daemons(&["n1", "n2"])?;
+    // The data from before the cluster is only in a dump file.
+    let fill: &str = "redis-server --port 7000 --dir /var/lib/redis --daemonize yes
+        until redis-cli -p 7000 set old kept; do sleep 0.1; done; redis-cli -p 7000 shutdown save";
+    cluster.shell("n2", false, fill)?;
     cluster.follow("Prepare the servers", ["n1", "n2", "n2"])?;
     let text = cluster.page.blocks("Configure the cluster", "toml")?;
     cluster.apply(&with_meta(&text, &cluster.page.blocks("Without a fence device", "text")?)?)?;
@@ -151,6 +155,7 @@ pub(super) fn pair(ctx: &mut Ctx) -> Result<()> {
         })
     };
     answers("info replication", "state=online")?;
+    answers("get old", "kept")?;
     wait_for(SERVER, "the primary has the vote", || {
         Ok(client(&cluster.lab.node(primary)?)?.quorum()?.tie_breaker.as_deref() == Some(primary))
     })?;
