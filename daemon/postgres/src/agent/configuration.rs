@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use ringbeat_postgres::{NodeId, NodeSet};
+use ringbeat_postgres::{Durability, NodeId, NodeSet};
 
 use super::accounts::{GROUP_ROLE, PeerLogin};
 use super::cluster::Cluster;
@@ -186,6 +186,15 @@ pub(super) fn prepare_start(settings: &Settings, programs: &Programs) -> Result<
                 "ringbeat-postgres: {name} is raised to {needed}, because the database has run with that"
             );
             raised.push(format!("--{name}={needed}"));
+        }
+    }
+
+    // A database that was tuned for one server would acknowledge commits that a failover loses.
+    let waits: bool = matches!(settings.durability, Durability::Synchronous);
+    for name in ["fsync"].into_iter().chain(waits.then_some("synchronous_commit")) {
+        if !["on", "remote_apply"].contains(&configured(name)?.as_str()) {
+            eprintln!("ringbeat-postgres: {name} is turned on, so that no acknowledged commit is lost");
+            raised.push(format!("--{name}=on"));
         }
     }
     arguments.extend(raised);

@@ -23,7 +23,7 @@ pub(super) fn of_debian_cluster(ctx: &mut Ctx) -> Result<()> {
     let data: String = format!("/var/lib/postgresql/{version}/main");
     for node in NODES {
         let create: String = format!(
-            "rm -rf /etc/postgresql/*; pg_createcluster {version} main --port 5432 -o work_mem=7MB -- --no-sync
+            "rm -rf /etc/postgresql/*; pg_createcluster {version} main --port 5432 -o work_mem=7MB -o synchronous_commit=off -o fsync=off -- --no-sync
              echo 'host all all 10.78.0.0/24 scram-sha-256' >> /etc/postgresql/{version}/main/pg_hba.conf"
         );
         cluster.shell(node, true, &create)?;
@@ -56,8 +56,12 @@ pub(super) fn of_debian_cluster(ctx: &mut Ctx) -> Result<()> {
     database.after("a switchover", 3, || {
         database.command("n1", "ringbeat resource move db n3 --promoted --wait")
     })?;
-    let kept: String = database.cluster.shell("n3", false, "psql -At -c 'TABLE old' -c 'SHOW work_mem'")?;
-    ensure!(kept == "kept\n7MB\n", "{kept}");
+    let kept: String = database.cluster.shell(
+        "n3",
+        false,
+        "psql -At -c 'TABLE old' -c 'SHOW work_mem' -c 'SHOW synchronous_commit' -c 'SHOW fsync'",
+    )?;
+    ensure!(kept == "kept\n7MB\non\non\n", "{kept}");
     database.finish()
 }
 
