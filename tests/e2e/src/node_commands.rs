@@ -70,6 +70,15 @@ fn single_node(ctx: &mut Ctx) -> Result<()> {
     cluster(lab, "remove-node n3", 0, "now has the nodes n1, n2.")?;
     cluster(lab, "remove-node n2", 0, "now has the nodes n1.")?;
     cluster(lab, "add-node n2", 0, "now has the nodes n1, n2.")?;
+
+    ctx.step("a third node ends the pair's way of doing without fencing");
+    let n1 = lab.node("n1")?;
+    ringbeat(&n1, "property set stonith_enabled=false", 0)?;
+    cluster(lab, "add-node n3", 0, "will remove stonith_enabled = false")?;
+    ensure!(
+        !client(&n1)?.state(None)?.value.unwrap_or_default().contains("stonith_enabled"),
+        "fencing is off"
+    );
     serving.is_undisturbed()?;
     serving.judge()
 }
@@ -88,7 +97,10 @@ fn replace(ctx: &mut Ctx) -> Result<()> {
     [n3.etc(), n3.var()].iter().try_for_each(|it| empty(it))?;
     lab.boot("n3")?;
     cluster(lab, "replace-node n3", 1, "add --off")?;
+    let key = |node: &str| -> Result<Vec<u8>> { Ok(fs::read(lab.node(node)?.etc().join("authkey"))?) };
+    let old_key = key("n2")?;
     cluster(lab, "replace-node n3 --off", 0, "now has the nodes n1, n2, n3.")?;
+    ensure!(key("n2")? != old_key && key("n2")? == key("n3")?, "the old disk has a valid key");
     is_done(lab, &["n1", "n2", "n3"], 3)?;
 
     ctx.step("a dead node is replaced by another machine");

@@ -48,14 +48,13 @@ fn keep_plug(device: &mut dyn TableLike, old: &str, new: &str) {
     let agent: &str = device.get("agent").and_then(Item::as_str).unwrap_or_default();
     let goes_by_host_name: bool = agent.rsplit('/').next().is_some_and(|name| BY_HOST_NAME.contains(&name));
     let parameters: Option<&dyn TableLike> = device.get("parameters").and_then(Item::as_table_like);
-    let has_outlet: bool = parameters.is_some_and(|given| given.contains_key("plug") || given.contains_key("port"));
+    let has_outlet: bool =
+        parameters.is_some_and(|given| given.contains_key("plug") || given.contains_key("port"));
     let uses_name: bool = is_for_node && !goes_by_host_name && !has_outlet;
     let plugs: Option<&mut dyn TableLike> = device.get_mut("plugs").and_then(Item::as_table_like_mut);
     let is_renamed: bool = plugs.as_ref().is_some_and(|plugs| plugs.contains_key(new));
     let plug: Option<Value> = plugs.and_then(|plugs| plugs.remove(old)?.into_value().ok());
-    if let Some(plug) =
-        plug.or_else(|| (uses_name && !is_renamed).then(|| old.into()))
-    {
+    if let Some(plug) = plug.or_else(|| (uses_name && !is_renamed).then(|| old.into())) {
         set(device, &["plugs", new], plug);
     }
 }

@@ -51,12 +51,15 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::poll;
+use crate::table::one_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// For the news of a clean shutdown to reach this node.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 const FENCING_NOTE: &str = "fence devices are not changed: give each new machine its own, and remove or correct those of \
     a replaced one, which would power off the wrong machine";
+const ENABLE_FENCING_STEP: &str =
+    "remove stonith_enabled = false, with which a majority would start shared storage beside a lost node";
 const RENAMED_FENCING_NOTE: &str = "a fence device keeps the plug by which it knows the machine; if you rename the machine \
     there too, change the plug with `ringbeat stonith set`";
 
@@ -85,6 +88,10 @@ struct NodeChange {
     needs_reload: bool,
     /// A node that is removed cannot be reached, and so keeps the key.
     rotates_key: bool,
+    /// For the login to the nodes that only a key rotation needs.
+    user: Option<String>,
+    /// Only a pair waits for a confirmation in place of the fencing that it has turned off.
+    enables_fencing: bool,
     /// The changes that an interrupted run has written to this node's file.
     pending: Vec<ChangedKey>,
 }
@@ -229,8 +236,15 @@ impl NodeChange {
             let (text, config) = plan::edited(&edit, &member.text, &member.config, version)?;
             plan::check_alike(&next, &config).map(|()| (member, text))
         }))?;
+        let enables_fencing: bool = own.config.is_even_pair()
+            && next.voters().all() > own.config.voters().all()
+            && !next.is_even_pair()
+            && own.desired()?.is_some_and(|desired| {
+                !desired.cluster.stonith_enabled
+                    && !desired.cluster.is_availability_first(own.config.quorum().two_node)
+            });
         let members = [(own, text)].into_iter().chain(others).collect();
-        let rotates_key: bool = is_off && needs_reload && !edit.remove.is_empty();
+        let rotates_key: bool = is_off && !request.remove.is_empty();
         Ok(Self {
             output,
             members,
@@ -241,6 +255,8 @@ impl NodeChange {
             next,
             needs_reload,
             rotates_key,
+            user: user.map(str::to_owned),
+            enables_fencing,
             pending: pending.applied,
         })
     }
@@ -258,7 +274,7 @@ impl NodeChange {
         let unretired: Vec<&str> =
             self.newcomers.iter().filter(|node| node.is_unretired).map(|node| node.name.as_str()).collect();
         let rekeyed: Vec<&str> =
-            members.iter().chain(&newcomers).copied().filter(|_| self.rotates_key).collect();
+            self.next.nodes().iter().map(|node| node.name()).filter(|_| self.rotates_key).collect();
         let (renamed, removed): (Vec<&str>, Vec<&str>) = leavers.iter().partition(|_| self.rename.is_some());
         let steps = [
             ("move the resources away, then stop and disable ringbeatd", &leavers),
@@ -273,11 +289,15 @@ impl NodeChange {
             ("replace the cluster key", &rekeyed),
         ];
         let steps = steps.into_iter().filter(|(_, nodes)| !nodes.is_empty());
+        let fencing: Option<String> = self.enables_fencing.then(|| ENABLE_FENCING_STEP.to_owned());
         let sharing = self.newcomers.iter().filter_map(|node| sharing_note(&node.facts.instance, &node.name));
         ChangePlan {
             cluster: self.next.cluster().name().to_owned(),
             changes: self.pending.iter().cloned().chain(changes).collect(),
-            steps: steps.map(|(step, nodes)| format!("{step} on {}", nodes.join(", "))).collect(),
+            steps: fencing
+                .into_iter()
+                .chain(steps.map(|(step, nodes)| format!("{step} on {}", nodes.join(", "))))
+                .collect(),
             notes: plan::notes(&self.next).into_iter().map(str::to_owned).chain(sharing).collect(),
             config: text.clone(),
         }
@@ -300,6 +320,10 @@ impl NodeChange {
 
     fn carry_out(&mut self, timeout: Duration) -> Result<(), SetupError> {
         self.check_unchanged()?;
+        if self.enables_fencing {
+            let script: &str = "ringbeat property unset stonith_enabled --reason 'cluster add-node'";
+            self.members[0].0.shell.check("turn fencing on", script)?;
+        }
         let mut stopped = Vec::new();
         let result =
             self.steps().try_for_each(|step| self.take(step, &mut stopped)).and_then(|()| self.wait(timeout));
@@ -319,14 +343,38 @@ impl NodeChange {
         for (_, shell) in self.leavers.iter_mut().filter(|_| self.rename.is_none()) {
             secrets::delete(shell, &self.next)?;
         }
-        if self.rotates_key {
-            self.output.narrate(|_| "Replacing the cluster key\n".to_owned());
-            let members = self.members.iter_mut().map(|(member, _)| &mut member.shell);
-            let mut shells: Vec<&mut NodeShell> =
-                members.chain(self.newcomers.iter_mut().map(|it| &mut it.shell)).collect();
-            key_rotation::replace_key(self.output, &mut shells, &self.next)?;
-        }
-        Ok(())
+        if self.rotates_key { self.replace_key() } else { Ok(()) }
+    }
+
+    fn replace_key(&mut self) -> Result<(), SetupError> {
+        self.output.narrate(|_| "Replacing the cluster key\n".to_owned());
+        // A machine that is installed again under its name needs no other node, which may be down.
+        let is_connected = |name: &str| {
+            self.members.iter().any(|(member, _)| member.name == name)
+                || self.newcomers.iter().any(|it| it.name == name)
+        };
+        let others = self.next.nodes().iter().filter(|node| !is_connected(node.name())).map(|node| {
+            log_in(
+                self.output,
+                self.user.as_deref(),
+                self.next.cluster().name(),
+                (node.name(), node.witness()),
+            )
+        });
+        let mut others: Vec<NodeShell> = match SetupError::collect(others) {
+            Ok(shells) => shells,
+            Err(error) => {
+                eprintln!(
+                    "ringbeat: warning: the old machine's key is still valid; run `ringbeat key rotate` once all nodes are up: {}",
+                    one_line(&error.to_string())
+                );
+                return Ok(());
+            }
+        };
+        let members = self.members.iter_mut().map(|(member, _)| &mut member.shell);
+        let mut shells: Vec<&mut NodeShell> =
+            members.chain(self.newcomers.iter_mut().map(|it| &mut it.shell)).chain(&mut others).collect();
+        key_rotation::replace_key(self.output, &mut shells, &self.next)
     }
 
     fn check_unchanged(&mut self) -> Result<(), SetupError> {

@@ -18,11 +18,11 @@ use self::readiness::Allowance;
 use super::super::confirm;
 use super::super::error::{ErrorKind, SetupError};
 use super::super::files::shell_path;
-use super::super::{install, instance};
 use super::super::options::SshTarget;
 use super::super::plan::NodeAction;
 use super::super::shell::{NodeShell, STEP_TIMEOUT};
 use super::super::verify::{ask, query};
+use super::super::{install, instance};
 use super::login::{identified, local_shell, log_in};
 use super::member::Member;
 use super::plan::refusal;
@@ -151,7 +151,8 @@ pub(crate) fn run(output: Output, options: &RebootOptions) -> Result<Exit, Failu
     })?;
     if let Some(own) = own.filter(|_| !options.check) {
         job.shell(own)?.check("reboot", "systemctl reboot").map_err(|mut error| {
-            error.help = "all other steps are done, and ringbeatd is stopped here: reboot this node yourself".to_owned();
+            error.help = "all other steps are done, and ringbeatd is stopped here: reboot this node yourself"
+                .to_owned();
             error
         })?;
     }
@@ -252,12 +253,14 @@ impl<'a> RollingReboot<'a> {
             (!is_under_way(node), node.is_own, seen(node).map(|seen| seen.resources))
         });
 
-        let Some(first) = order.first().map(|&index| &self.nodes[index]).filter(|node| is_under_way(node)) else {
+        let Some(first) = order.first().map(|&index| &self.nodes[index]).filter(|node| is_under_way(node))
+        else {
             return Ok(order);
         };
         if !was_begun {
             // The job would end a standby that the administrator has set.
-            let help: &str = "nothing was changed; end the standby, or leave that node out and reboot it by hand";
+            let help: &str =
+                "nothing was changed; end the standby, or leave that node out and reboot it by hand";
             return Err(refusal(format!("{} is in standby", first.name), help));
         }
         if first.is_own && order.len() > 1 && !self.options.no_reboot {
@@ -332,7 +335,8 @@ impl<'a> RollingReboot<'a> {
         let node: &mut RebootNode = &mut self.nodes[index];
         let is_member: bool = quorum.nodes.iter().any(|voter| voter.name == node.name && voter.member);
         // A node that does not answer may not have rebooted.
-        let has_rebooted: bool = node.shell.as_mut().is_some_and(|shell| has_rebooted(shell).unwrap_or(false));
+        let has_rebooted: bool =
+            node.shell.as_mut().is_some_and(|shell| has_rebooted(shell).unwrap_or(false));
         Ok(is_member && !has_rebooted)
     }
 
@@ -346,8 +350,11 @@ impl<'a> RollingReboot<'a> {
         }
         // A replica may still be catching up from its own reboot.
         let (force, wait): (bool, Duration) = (self.options.force, self.options.wait.0);
-        let forecast = || Ok(readiness::forecast(self.server(Some(index))?, &name, false)?.check(&name, force));
-        poll::retry_while(wait, POLL_INTERVAL, forecast, |checked: &Result<_, SetupError>| matches!(checked, Ok(Err(_))))??;
+        let forecast =
+            || Ok(readiness::forecast(self.server(Some(index))?, &name, false)?.check(&name, force));
+        poll::retry_while(wait, POLL_INTERVAL, forecast, |checked: &Result<_, SetupError>| {
+            matches!(checked, Ok(Err(_)))
+        })??;
 
         self.say(&format!("Moving the resources off {name}"));
         let script: String = format!(

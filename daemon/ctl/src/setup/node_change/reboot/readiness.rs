@@ -34,7 +34,11 @@ impl StandbyForecast {
         if !self.unreplaced.is_empty() {
             let message: String =
                 format!("without {name}, {} would have no promoted instance", self.unreplaced.join(", "));
-            return Err(SetupError::new(ErrorKind::Refused, message, "let a replica catch up, or leave that node out"));
+            return Err(SetupError::new(
+                ErrorKind::Refused,
+                message,
+                "let a replica catch up, or leave that node out",
+            ));
         }
         if force || self.outages.is_empty() {
             return Ok(());
@@ -140,7 +144,11 @@ pub(super) fn forecast(
         .lines()
         .filter(|line| !line.is_empty())
         .map(|line| line.trim_start_matches("ringbeat: ").to_owned());
-    Ok(StandbyForecast { outages: outages(&preview), unreplaced: unreplaced_primaries(&preview), risks: risks.collect() })
+    Ok(StandbyForecast {
+        outages: outages(&preview),
+        unreplaced: unreplaced_primaries(&preview),
+        risks: risks.collect(),
+    })
 }
 
 fn outages(preview: &ChangePreview) -> Vec<String> {
@@ -168,7 +176,10 @@ fn unreplaced_primaries(preview: &ChangePreview) -> Vec<String> {
             .filter(move |step| step.task == task)
             .filter_map(|step| step.resource.as_deref()?.split(':').next())
     };
-    with_task("demote").filter(|name| with_task("promote").all(|promoted| promoted != *name)).map(str::to_owned).collect()
+    with_task("demote")
+        .filter(|name| with_task("promote").all(|promoted| promoted != *name))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[cfg(test)]
