@@ -69,6 +69,13 @@ pub fn is_secret_name(name: &str) -> bool {
     !is_own && SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
+/// Whether a configuration has a password or the like.
+pub fn has_secrets(text: &str) -> bool {
+    let mut redactor = Redactor::default();
+    redactor.configuration(text);
+    !redactor.secrets.is_empty()
+}
+
 /// The passwords within the value of a parameter or an environment variable.
 pub fn passwords_in(name: &str, value: &str) -> Vec<String> {
     // Clients accept a proxy as `user:password@host` too.

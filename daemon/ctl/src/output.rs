@@ -146,6 +146,15 @@ impl Output {
     }
 }
 
+/// Closes the file that standard output is redirected to for other users, before a secret goes there. Another user's file stays as it is.
+pub(crate) fn make_private() {
+    if let Ok(stat) = rustix::fs::fstat(io::stdout())
+        && rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file()
+    {
+        let _ = rustix::fs::fchmod(io::stdout(), rustix::fs::Mode::from_raw_mode(stat.st_mode & 0o700));
+    }
+}
+
 /// serde_json escapes C0 only. The other control characters can stand only in strings, where `\uXXXX` means the same.
 fn json_line(json: serde_json::Result<String>) -> io::Result<String> {
     Ok(format!("{}\n", printable_lines(&json?)))

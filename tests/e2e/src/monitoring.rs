@@ -223,6 +223,11 @@ fn failures_and_fencing(ctx: &mut Ctx) -> Result<()> {
         !(metrics + &command(&n1, &["mon", "-1", "-o", "json"])?.1).contains(SECRET),
         Broken("the password is shown".to_owned())
     );
+    let saved: &str = "umask 022; ringbeat config show >/run/saved; stat -c %a /run/saved";
+    ensure!(
+        n1.output("sh", &["-c", saved])?.stdout == b"600\n",
+        Broken("others can read the password".to_owned())
+    );
     drop(fence);
     lab.down()
 }

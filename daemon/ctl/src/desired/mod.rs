@@ -142,6 +142,10 @@ pub(crate) fn show(cluster: &Cluster<'_>, version: Option<&str>) -> Result<Exit,
         stale: stale.as_ref().map(Stale::reason),
         last_known: last_known.and_then(|(value, version)| Some(LastKnown { version: version?, value })),
     };
+    let texts = shown.report.value.iter().chain(shown.last_known.as_ref().map(|known| &known.value));
+    if texts.into_iter().any(|text| ringbeat_admin::redact::has_secrets(text)) {
+        crate::output::make_private();
+    }
     cluster.output.toml(&shown, || match (&shown.last_known, &stale) {
         (Some(LastKnown { version, value }), Some(stale)) => {
             let why = if *stale == Stale::NoQuorum { "no quorum" } else { "not confirmed" };
