@@ -1,5 +1,7 @@
 //! Warnings about a cluster configuration that is valid, but unlikely to work as intended.
 
+use std::collections::BTreeSet;
+
 use ringbeat_policy::desired::{Desired, Fence, Location, Resource, Role};
 
 use crate::inspection::Remark;
@@ -16,10 +18,38 @@ pub(crate) fn needing_fencing(desired: &Desired) -> Option<String> {
     let needs_it = |it: &&Resource| {
         desired.fence_of(&desired.whole(it), index.meta(&it.name).fence, false) == Fence::Required
     };
-    // Newest first, so that an edit is warned of the resource that it adds.
-    let mut names = desired.resources.iter().rev().filter(needs_it).map(|it| it.name.as_str());
+    first_names(desired, needs_it)
+}
+
+/// Newest first, so that an edit is warned of the resource that it adds.
+fn first_names(desired: &Desired, is_meant: impl FnMut(&&Resource) -> bool) -> Option<String> {
+    let mut names = desired.resources.iter().rev().filter(is_meant).map(|it| it.name.as_str());
     let first: Vec<&str> = names.by_ref().take(NAMES_MAX).collect();
     (!first.is_empty()).then(|| first.join(", ") + names.next().map_or("", |_| " and others"))
+}
+
+/// An import keeps the former engine's lack of monitors. A promotable resource has a warning of its own.
+fn missing_monitors(desired: &Desired, index: &ResourceIndex<'_>) -> Option<Remark> {
+    let promotable: BTreeSet<String> = desired
+        .clones
+        .iter()
+        .filter(|clone| clone.promotable)
+        .flat_map(|clone| desired.primitives_of(&clone.name))
+        .collect();
+    let is_unwatched = |resource: &&Resource| {
+        !index.meta(&resource.name).has_default_monitor() && !promotable.contains(&resource.name) && {
+            let whole = desired.whole(resource);
+            whole.default_monitor_ms().is_some()
+                && !whole.operations.iter().any(|it| it.watches(Role::Started))
+        }
+    };
+    Some(Remark {
+        is_error: false,
+        of: None,
+        what: format!("no monitor would detect a failure of {}", first_names(desired, is_unwatched)?),
+        hint: "add a monitor operation, or remove default_monitor = false".to_owned(),
+        nodes: vec!["all nodes".to_owned()],
+    })
 }
 
 fn missing_fencing(desired: &Desired) -> Option<Remark> {
@@ -97,6 +127,7 @@ fn outweighed_ping(desired: &Desired, index: &ResourceIndex<'_>, location: &Loca
 pub fn warnings(desired: &Desired) -> Vec<Remark> {
     let index = ResourceIndex::new(desired);
     let mut warnings = Vec::from_iter(missing_fencing(desired));
+    warnings.extend(missing_monitors(desired, &index));
     warnings.extend(desired.locations.iter().filter_map(|it| outweighed_ping(desired, &index, it)));
     warnings.extend(desired.leased_agents().filter_map(|name| short_takeover_delay(desired, &index, name)));
     for clone in desired.clones.iter().filter(|clone| clone.promotable) {
@@ -128,4 +159,25 @@ pub fn warnings(desired: &Desired) -> Vec<Remark> {
         }
     }
     warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_without_any_monitor_is_named() {
+        let text = r#"cluster = { stonith_enabled = false }
+defaults = { default_monitor = false }
+resource = [
+    { name = "bare", kind = "lsb", agent = "bare" },
+    { name = "watched", kind = "lsb", agent = "watched", operations = [{ action = "monitor", interval_ms = 9000 }] },
+    { name = "vip", kind = "address", parameters = { address = "192.0.2.1/24" } },
+]"#;
+        let of = |text: &str| {
+            warnings(&toml::from_str(text).unwrap()).into_iter().map(|it| it.what).collect::<Vec<_>>()
+        };
+        assert_eq!(of(text), ["no monitor would detect a failure of bare"]);
+        assert!(of(&text.replace("default_monitor = false", "")).is_empty());
+    }
 }
