@@ -125,7 +125,14 @@ fn convert(files: &[InputFile], options: &ImportOptions) -> Result<Imported, Fai
         )
         .into());
     }
-    Ok(convert_pacemaker(files, &CibOptions { is_trial: options.trial, ..CibOptions::of_this_host() })?)
+    Ok(convert_pacemaker(
+        files,
+        &CibOptions {
+            is_trial: options.trial,
+            describe_agent: crate::agent::ocf_metadata,
+            ..CibOptions::of_this_host()
+        },
+    )?)
 }
 
 /// Converts a corosync.conf, a CIB, or both.

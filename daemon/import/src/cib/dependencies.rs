@@ -1,5 +1,6 @@
 //! Resources that need Pacemaker, or a daemon that needs it. They convert like any other, but will not run.
 
+use ringbeat_agents::parameters::flaws;
 use ringbeat_policy::desired::{Kind, Resource, Value};
 
 use super::Converter;
@@ -17,6 +18,24 @@ impl<'a> Converter<'a> {
         for ban in locations.filter(|it| it.id().starts_with("drbd-fence-by-handler")) {
             let message = format!("{} is from crm-fence-peer, and will never be lifted", ban.id());
             self.leave_open(ban, message, "save the CIB again when DRBD's disks are up to date");
+        }
+    }
+
+    /// Pacemaker passes any parameter to an agent, and the cluster refuses one that the agent's metadata contradicts.
+    pub(super) fn check_parameters(&mut self, element: Element<'a>, resource: &Resource) {
+        let Some(agent) = resource.agent.as_ref() else { return };
+        if resource.kind != Some(Kind::Ocf) || self.local_node.is_none() {
+            return;
+        }
+        let describe = self.scope.options.describe_agent;
+        let Some(metadata) = self.agent_metadata.entry(agent.clone()).or_insert_with(|| describe(agent))
+        else {
+            return;
+        };
+        let parameters =
+            resource.parameters.iter().map(|(name, value)| (name.clone(), value.to_string())).collect();
+        for flaw in flaws(metadata, &parameters, &[]) {
+            self.leave_open(element, format!("{}: {}", resource.name, flaw.what), &flaw.hint);
         }
     }
 

@@ -28,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
+use ringbeat_agents::metadata::Metadata;
 use ringbeat_policy::Status;
 use ringbeat_policy::desired::{
     Desired, Fault, FenceDevice, Meta, Moment, NAME_BYTES_MAX, NoQuorumPolicy, Value,
@@ -71,6 +72,8 @@ pub struct CibOptions {
     pub is_trial: bool,
     /// The machine that runs the import.
     pub machine: Option<LocalMachine>,
+    /// The metadata of an OCF agent on this machine, against which a node checks the parameters.
+    pub describe_agent: fn(&str) -> Option<Metadata>,
     /// Of a corosync.conf that is imported too. The default is the node's own.
     pub corosync: Option<CorosyncNames>,
 }
@@ -93,6 +96,7 @@ impl CibOptions {
             models_pacemaker: false,
             sbd_settings: None,
             machine: None,
+            describe_agent: |_| None,
             corosync: None,
             is_trial: false,
         }
@@ -280,6 +284,8 @@ struct Converter<'a> {
     local_node: Option<&'a LocalMachine>,
     /// The results of `missing_tool`, by path.
     missing_tools: BTreeMap<String, Option<String>>,
+    /// By the agent's name.
+    agent_metadata: BTreeMap<String, Option<Metadata>>,
     /// By the path of the main file.
     drbd_confs: BTreeMap<String, Result<DrbdConf, ImportError>>,
     desired: Desired,
@@ -321,6 +327,7 @@ impl<'a> Converter<'a> {
             scope,
             local_node: None,
             missing_tools: BTreeMap::new(),
+            agent_metadata: BTreeMap::new(),
             drbd_confs: BTreeMap::new(),
             desired: Desired::default(),
             open: Vec::new(),

@@ -182,6 +182,7 @@ impl<'a> Converter<'a> {
             utilization: Pairs::of(&primitive.owners, "utilization", &scope).amounts(),
         };
         self.check_dependencies(element, &resource);
+        self.check_parameters(element, &resource);
         self.desired.resources.push(resource);
         if let Some(template) = template.flatten() {
             self.derived.entry(template.id()).or_default().push(name.clone());

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use ringbeat_agents::metadata::Metadata;
 use ringbeat_import::HostFiles;
 use ringbeat_import::cib::{Cib, CibOptions, LocalMachine};
 use ringbeat_policy::desired::Desired;
@@ -26,8 +27,35 @@ pub(super) fn import_on(host: &str, files: &[(&str, impl AsRef<[u8]>)], resource
     let text: String = format!(
         "<configuration><nodes><node id='1' uname='n1'/><node id='2' uname='n2'/></nodes><resources>{resources}</resources></configuration>"
     );
-    Cib::parse(&text, "cib.xml", &CibOptions { machine, is_trial: true, ..CibOptions::at(NOW) })
-        .expect("a CIB")
+    Cib::parse(
+        &text,
+        "cib.xml",
+        &CibOptions { machine, is_trial: true, describe_agent, ..CibOptions::at(NOW) },
+    )
+    .expect("a CIB")
+}
+
+fn describe_agent(agent: &str) -> Option<Metadata> {
+    let text = "<resource-agent name='app'><parameters><parameter name='port'><content type='integer'/></parameter></parameters></resource-agent>";
+    (agent == "site:app").then(|| Metadata::parse(text).expect("metadata"))
+}
+
+#[test]
+fn a_node_marks_the_parameters_that_the_cluster_would_refuse() {
+    for (host, name, value, expected) in [
+        ("n1", "port", "80", None),
+        ("n1", "clone-max", "2", Some("app: its agent has no parameter `clone-max`")),
+        ("n1", "port", "http", Some("app: `http` is not a valid value")),
+        ("laptop", "clone-max", "2", None),
+    ] {
+        let resource = format!(
+            "<clone id='apps'><instance_attributes id='a'><nvpair id='b' name='{name}' value='{value}'/></instance_attributes>\
+             <primitive id='app' class='ocf' provider='site' type='app'/></clone>"
+        );
+        let open = import_on(host, &[COROSYNC; 0], &resource).open;
+        assert_eq!(open.len(), usize::from(expected.is_some()), "{open:?}");
+        assert!(expected.is_none_or(|text| open[0].to_string().contains(text)), "{open:?}");
+    }
 }
 
 fn variables(cib: &Cib) -> Vec<String> {
