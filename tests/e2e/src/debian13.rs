@@ -1,6 +1,6 @@
 //! Pages of the manual, followed with the package alone. The nodes boot Debian 13 with NetworkManager, firewalld and OpenSSH.
 
-use std::{env, fs, path::PathBuf, time::Duration};
+use std::{env, fs, path::PathBuf, thread, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_lab::{Lab, LabSpec, Node};
@@ -29,6 +29,7 @@ for pair in $NETWORKS; do
     nmcli --offline connection add type ethernet con-name ${pair%=*} ifname ${pair%=*} ipv6.method disabled \
         ipv4.method manual ipv4.addresses ${pair#*=}.$number/24 >/etc/NetworkManager/system-connections/${pair%=*}.nmconnection
 done
+sed -i '/^address1=/a gateway=10.78.0.254' /etc/NetworkManager/system-connections/svc0.nmconnection
 chmod 600 /etc/NetworkManager/system-connections/*"#;
 
 /// Three servers that have the package file in root's home directory.
@@ -50,8 +51,13 @@ impl Servers {
         for node in servers.0.nodes() {
             fs::copy(&package, node.root()?.join("root").join(package.file_name().context("no package")?))?;
             run(&node, &format!("NETWORKS='{networks}'\n{PREPARE}"))?;
-            finish_boot(&node)?;
         }
+        // Each boot waits for DHCP on the ports that have no address yet.
+        let lab: &Lab = &servers.0;
+        thread::scope(|scope| {
+            let boots = NODES.map(|node| scope.spawn(move || finish_boot(&lab.node(node)?)));
+            boots.into_iter().try_for_each(|boot| boot.join().expect("no panic"))
+        })?;
         Ok(servers)
     }
 
@@ -114,7 +120,8 @@ fn finish_boot(node: &Node<'_>) -> Result<()> {
     let script: &str = "for port in $(ls /sys/class/net | grep -vx lo); do ip address flush dev $port; done
         systemctl start multi-user.target
         timeout 60 sh -c 'until ip -4 -o address show svc0 | grep -q inet; do sleep 0.1; done'
-        systemctl is-active NetworkManager firewalld ssh";
+        for unit in NetworkManager firewalld ssh; do systemctl is-active $unit || { systemctl status -l $unit; exit 1; }; done
+        timeout 60 sh -c 'until firewall-cmd --state; do sleep 0.2; done' || { cat /var/log/firewalld; exit 1; }";
     run(node, script).map(drop)
 }
 
@@ -188,7 +195,9 @@ fn dedicated_nics(ctx: &mut Ctx) -> Result<()> {
     pinger.is_undisturbed()?;
 
     servers.run("n1", "ringbeat cluster destroy --all --yes")?;
-    wait_for(SERVER, "NetworkManager has the ports again", || Ok(managed("n2")? == "yes\nyes\n"))?;
+    wait_for(SERVER, "NetworkManager has the ports again", || Ok(managed("n3")? == "yes\nyes\n"))?;
+    // The ports of the node that has rebooted return at its next boot.
+    servers.run("n2", "test ! -e /etc/NetworkManager/conf.d/90-ringbeat.conf")?;
     servers.0.down()
 }
 
@@ -199,7 +208,12 @@ fn postgresql(ctx: &mut Ctx) -> Result<()> {
     servers.run("n1", "ringbeat cluster setup db n1 n2 n3 --timeout 500ms")?;
     let page: Page = Page::read("postgresql.md")?;
     servers.follow(&page, "Create the database")?;
-    servers.is_ok()?;
+    let replicas_follow = || {
+        wait_for(SERVER, "both replicas have caught up", || {
+            Ok(servers.run("n1", "sleep 0.2; ringbeat mon -1").is_ok_and(|page| page.contains(" or ")))
+        })
+    };
+    replicas_follow()?;
     servers.follow(&page, "Check the result")?;
 
     // A client's writes outlast a switchover, a restart and a power failure.
@@ -216,6 +230,7 @@ fn postgresql(ctx: &mut Ctx) -> Result<()> {
     )?;
     psql("CREATE TABLE written AS SELECT 1 AS number")?;
     servers.follow(&page, "Switch over")?;
+    replicas_follow()?;
     servers.follow(&page, "Change a setting")?;
     servers.is_ok()?;
     psql("INSERT INTO written VALUES (2)")?;

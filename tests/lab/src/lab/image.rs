@@ -34,6 +34,9 @@ pub(super) fn install(home: &Path, image: &Path) -> Result<()> {
     for unit in MASKED_UNITS {
         symlink("/dev/null", units.join(unit))?;
     }
+    // A unit's own /dev is made from terminals, which the confined one lacks.
+    fs::create_dir(units.join("service.d"))?;
+    fs::write(units.join("service.d/lab.conf"), "[Service]\nPrivateDevices=no\n")?;
     Ok(fs::write(upper.join("etc/hostname"), format!("{}\n", name.display()))?)
 }
 
