@@ -1,13 +1,15 @@
 //! The documents: they show only commands that a test has run, and samples with the fields of real answers.
 //!
 //! Commands stand in `sh` blocks, in blocks set in by four blanks, and in spans of code. Those of `ringbeat` and
-//! `ringbeatd` are run in a node and have to succeed; those of the lab go through its parser. A `text` block after the
+//! `ringbeatd` in blocks and in `RUN_SPANS` are run in a node and have to succeed. Other spans name a command that the
+//! reader completes, or that needs other machines, and go through its parser, as those of the lab do. A `text` block after the
 //! first of them in a paragraph, or in a block, is a sample of its answer.
 //!
 //! Deliberately not here: `cargo xtask` but for what it hands to the lab (a test of xtask parses that), and the
 //! commands of `LEFT`.
 
 mod drbd;
+mod own_agent;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,6 +35,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "docs/benches", needs: SWEEP, timeout: LONG, run: benches },
     Test { name: "docs/demo", needs: ALL, timeout: TIMEOUT, run: demo },
     Test { name: "docs/drbd_handler", needs: PACKAGES, timeout: TIMEOUT, run: drbd::handler },
+    Test { name: "docs/own_agent", needs: ALL, timeout: LONG, run: own_agent::follow },
     Test { name: "docs/lab_speaks_json", needs: ALL, timeout: TIMEOUT, run: lab_speaks_json },
 ];
 
@@ -46,6 +49,13 @@ const LEFT: [(&str, &str); 5] = [
     ("cargo test", "it compiles for minutes; `cargo xtask test --all` runs the same"),
     ("cargo bench", "it compiles and measures for minutes"),
 ];
+/// The spans that work as they stand, on a healthy cluster.
+const RUN_SPANS: &str = "status; mon -1; doctor; link; quorum; reload; metrics; attribute; peers; constraint; stats; bench; \
+    config history; config example; fence history; agent describe ringbeat:redis; resource cleanup; events; events --since 1h; \
+    keygen; keygen --path /etc/ringbeat/authkey.to_come; key add /etc/ringbeat/authkey.to_come; \
+    key add /etc/ringbeat/authkey.former; key use; key drop; key status; key drop --next; completions SHELL; link -o json; \
+    -o json config check; mon -1 -o json; cpg list; cpg send log hello; cpg bench own --seconds 1; cpg verify --seconds 2; \
+    --probe; --reserve-ports; --release-ports; --clear-pins; --check";
 /// Words that stand for one of the reader's own.
 const PLACES: [(&str, &str); 1] = [("SHELL", "bash")];
 /// Lines that an answer has only when there is a reason.
@@ -61,6 +71,8 @@ struct Shown {
     line: String,
     /// What the page says that it answers.
     sample: Option<String>,
+    /// A span that is only parsed.
+    is_mention: bool,
 }
 
 /// What can be done about a command.
@@ -80,8 +92,13 @@ fn commands(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(ctx.spec())?;
     crate::support::expect::all_up(&lab)?;
     let (mut run, mut parsed, mut objections) = (BTreeMap::new(), 0, Vec::new());
+    let mut mentions: BTreeMap<String, String> = BTreeMap::new();
     for (name, text) in pages()? {
         for shown in shown(&name, &text) {
+            if shown.is_mention {
+                mentions.entry(shown.line).or_insert(shown.place);
+                continue;
+            }
             match way(&shown.line) {
                 Ok(Way::Run(words)) => {
                     run.entry(turn(&words)).or_insert_with(|| (words, Vec::new())).1.push(shown)
@@ -113,6 +130,16 @@ fn commands(ctx: &mut Ctx) -> Result<()> {
         }
     }
     ensure!(run.len() > 8 && parsed > 10, "only {} commands to run and {parsed} to parse", run.len());
+    for (line, place) in mentions {
+        // The parser reports an unknown command or option before it comes to `--help`.
+        let words: Vec<String> = line.split_whitespace().chain(["--help"]).map(str::to_owned).collect();
+        let said = Command::new(program(&words[0])?).args(&words[1..]).output()?;
+        let error: String = text_of(&said.stderr);
+        if !said.status.success() && !error.contains("invalid value") && !error.contains("value is required")
+        {
+            objections.push(format!("{place}: {line}: {error}"));
+        }
+    }
     for (words, shown) in run.values() {
         ctx.step(&words.join(" "));
         let said = in_node(&lab, words)?;
@@ -294,9 +321,10 @@ fn shown(page: &str, text: &str) -> Vec<Shown> {
                 place: format!("{page}:{number}"),
                 line: command.to_owned(),
                 sample: None,
+                is_mention: !is_script && is_mention(command),
             }));
         }
-        let runs = |shown: &Shown| matches!(way(&shown.line), Ok(Way::Run(_)));
+        let runs = |shown: &Shown| !shown.is_mention && matches!(way(&shown.line), Ok(Way::Run(_)));
         owner = found[first..].iter().position(runs).map(|at| first + at);
     }
     found
@@ -317,6 +345,11 @@ fn spans(line: &str) -> impl Iterator<Item = &str> {
 fn is_command(span: &&str) -> bool {
     let ours = ["ringbeat ", "ringbeatd ", "target/release/ringbeat-lab ", "cargo xtask "];
     ours.iter().any(|ours| span.starts_with(ours))
+}
+
+fn is_mention(span: &str) -> bool {
+    let arguments: Option<&str> = span.strip_prefix("ringbeat ").or_else(|| span.strip_prefix("ringbeatd "));
+    arguments.is_some_and(|arguments| RUN_SPANS.split("; ").all(|run| run != arguments))
 }
 
 /// What to do about a command.
