@@ -12,7 +12,8 @@ Name: ringbeat
 Version: %{package_version}
 Release: 1
 Summary: High-availability cluster engine with XDP heartbeats
-License: MIT OR Apache-2.0
+# The other licences are those of the scripts, styles and icons that mdBook adds to the manual.
+License: (MIT OR Apache-2.0) AND MPL-2.0 AND BSD-3-Clause AND MIT AND CC-BY-4.0
 # An older systemd ignores RestartKillSignal, and each restart would move the resources.
 Requires: systemd >= 244
 Requires: (iproute or iproute2)

@@ -2,10 +2,12 @@
 //!
 //! All three are made from one staged tree, so they have the same files.
 
+mod book;
 mod compile;
 mod deb;
 mod files;
 mod glibc;
+mod man_page;
 mod rpm;
 mod stage;
 mod tarball;

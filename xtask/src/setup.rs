@@ -19,7 +19,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 
-use self::packaging::{has_zig, install_zig};
+use self::packaging::{has_mdbook, has_zig, install_mdbook, install_zig};
 use crate::process::{self, Workspace};
 
 /// One thing that a machine needs.
@@ -43,6 +43,8 @@ enum Source {
     BpfLinker,
     /// Zig and cargo-zigbuild, from PyPI.
     Zig,
+    /// mdBook, compiled from the crate registry.
+    MdBook,
     /// promtool, unpacked from a Debian package.
     Promtool,
     /// A Debian package; the program shows that it is there where there is no dpkg to ask.
@@ -322,6 +324,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
         Source::Rustup { file } => has_file(toolchain.as_deref(), file),
         Source::BpfLinker => bpf_linker::is_there(workspace),
         Source::Zig => has_zig(workspace),
+        Source::MdBook => has_mdbook(workspace),
         Source::Promtool => promtool::is_there(workspace),
         Source::Debian { program } => packages.has(thing.name, program),
     };
@@ -338,6 +341,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
                 install(thing, command, || has_file(toolchain.as_deref(), file))
             }
             Source::Zig => install(thing, install_zig(workspace), || has_zig(workspace)),
+            Source::MdBook => install(thing, install_mdbook(workspace), || has_mdbook(workspace)),
             Source::Promtool => {
                 install(thing, promtool::installer(workspace), || promtool::is_there(workspace))
             }

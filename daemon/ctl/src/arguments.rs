@@ -38,7 +38,7 @@ pub(crate) const KEY_PATH: &str = "/etc/ringbeat/authkey";
 /// Monitor, configure and control a Ringbeat high-availability cluster.
 #[derive(Debug, Parser)]
 #[command(name = "ringbeat", version = ringbeat_version::VERSION)]
-#[command(after_help = Exit::chapter(), arg_required_else_help = true)]
+#[command(after_help = format!("{}\n\nThe manual: {}", Exit::chapter(), help::MANUAL), arg_required_else_help = true)]
 pub(crate) struct Arguments {
     /// Output format: text or json.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Text, hide_possible_values = true)]

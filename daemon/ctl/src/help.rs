@@ -4,6 +4,9 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
+/// Where the packages install it.
+pub(crate) const MANUAL: &str = "/usr/share/doc/ringbeat/html/index.html";
+
 /// A title, and the names of its commands.
 type CommandGroup = (&'static str, &'static [&'static str]);
 

@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::files::{copy, copy_directory, empty_directory, output, write};
+use super::{book, man_page};
 use crate::architecture::Architecture;
 use crate::process::{Profile, Workspace};
 
@@ -73,6 +74,7 @@ impl StagedTree {
         let man1 = tree.join("usr/share/man/man1");
         fs::create_dir_all(&man1)?;
         output(Command::new(host_command).arg("man").arg(man1))?;
+        man_page::write_cluster_configuration(workspace, &tree.join("usr/share/man/man5"))?;
 
         // The pages keep their places relative to each other, because they link to each other.
         let doc = tree.join(DOC);
@@ -102,6 +104,7 @@ impl StagedTree {
         ] {
             copy(&root.join(page), &doc.join(page), 0o644)?;
         }
+        book::build(workspace, &doc)?;
         output(workspace.program("gzip").arg("-9nr").arg(tree.join("usr/share/man"))).map(drop)
     }
 

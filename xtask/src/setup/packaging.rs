@@ -27,7 +27,8 @@ const DEBIAN_GUEST: [Thing; 4] = [
 ];
 
 /// What `dist` needs.
-const DIST: [Thing; 3] = [
+const DIST: [Thing; 4] = [
+    required("lowdown", "it makes a man page of a page of the manual", "lowdown"),
     required("binutils", "`strip` makes the binaries small", "strip"),
     required("dpkg", "`dpkg-deb` makes the Debian package", "dpkg-deb"),
     required("rpm", "`rpmbuild` makes the RPM", "rpmbuild"),
@@ -40,6 +41,14 @@ const ZIG: Thing = Thing {
     without: "",
     source: Source::Zig,
 };
+const MDBOOK: Thing = Thing {
+    name: "mdbook",
+    why: "it builds the manual as a book",
+    required: true,
+    without: "",
+    source: Source::MdBook,
+};
+const MDBOOK_VERSION: &str = "0.5.4";
 const LINTIAN: [Thing; 1] = [required("lintian", "it checks the package against Debian's policy", "lintian")];
 /// Pinned together, because cargo-zigbuild adapts the linker's arguments to each version of Zig.
 const ZIG_WHEELS: [(&str, &str); 2] = [("ziglang", "0.15.2"), ("cargo_zigbuild", "0.22.3")];
@@ -99,5 +108,35 @@ pub(super) fn install_zig(workspace: &Workspace) -> Command {
     let mut command = workspace.program("pip3");
     command.args(["install", "--upgrade", "--only-binary=:all:", "--target"]).arg(zig_directory(workspace));
     command.args(ZIG_WHEELS.map(|(name, version)| format!("{name}=={version}")));
+    command
+}
+
+/// mdBook, which is installed below the target directory if it is missing.
+pub(crate) fn mdbook(workspace: &Workspace) -> Result<Command> {
+    ensure_all(workspace, &[MDBOOK])?;
+    Ok(Command::new(mdbook_directory(workspace).join("bin/mdbook")))
+}
+
+fn mdbook_directory(workspace: &Workspace) -> PathBuf {
+    workspace.target().join(format!("tools/mdbook-{MDBOOK_VERSION}"))
+}
+
+pub(super) fn has_mdbook(workspace: &Workspace) -> bool {
+    mdbook_directory(workspace).join("bin/mdbook").exists()
+}
+
+pub(super) fn install_mdbook(workspace: &Workspace) -> Command {
+    let mut command = workspace.cargo();
+    // Optimising it takes longer than it ever runs.
+    command.args([
+        "install",
+        "mdbook",
+        "--version",
+        MDBOOK_VERSION,
+        "--locked",
+        "--debug",
+        "--no-default-features",
+    ]);
+    command.args(["--features", "search", "--root"]).arg(mdbook_directory(workspace));
     command
 }
