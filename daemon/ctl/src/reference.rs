@@ -107,8 +107,7 @@ fn the_index_of_problems_is_current() {
     let mut page = "\n| kind | level | meaning | what to do |\n|---|---|---|---|\n".to_owned();
     for row in kinds.into_iter().map(FaultKind::row) {
         let code = if row.code == row.name { String::new() } else { format!(" (code `{}`)", row.code) };
-        // The manual writes a command without the program's name, unless it can be run as it stands.
-        let advice = inline(row.advice).replace(concat!("`", env!("CARGO_PKG_NAME"), " "), "`");
+        let advice = inline(row.advice);
         let _ =
             writeln!(page, "| `{}`{code} | {} | {} | {advice} |", row.name, row.level.name(), row.meaning);
     }

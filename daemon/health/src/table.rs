@@ -39,7 +39,7 @@ crate::kind::fault_table! {
     RingTimingDiffers = "ring_timing_differs" as "daemon_warning", Warning, Host, "ring", after 5;
         "the ring uses another node's timing {detail}: make [ring] the same on every node",
         "The nodes differ in `[ring]`.",
-        "copy the same ringbeat.toml to all nodes, and run `ringbeat reload` on each";
+        "make [ring] the same on all nodes, and run `ringbeat reload --all`";
     RingUnencrypted = "ring_unencrypted" as "daemon_warning", Notice, Host, "ring";
         "ring traffic is neither encrypted nor authenticated ([ring] cipher = \"none\")",
         "`cipher` is `none`.",

@@ -171,6 +171,8 @@ fn plot(all: &[(u8, Scene, f64)]) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 720 330\" font-family=\"sans-serif\" \
                    font-size=\"12\">\n<rect width=\"720\" height=\"330\" fill=\"white\"/>\n"
             .to_owned();
+    svg += "<text x=\"2\" y=\"20\" font-size=\"15\"><tspan font-weight=\"bold\">Time to an operational ring,</tspan> \
+            by the number of nodes. Simulated.</text>\n";
     for ms in [0.0, 5.0, 10.0, 15.0, 20.0, 25.0] {
         let at = y(ms);
         svg += &format!("<line x1=\"60\" x2=\"570\" y1=\"{at}\" y2=\"{at}\" stroke=\"#ddd\"/>\n");

@@ -62,7 +62,7 @@ fn frame(axis: &LogAxis) -> String {
     let mut svg = format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" role="img" viewBox="0 0 880 {height}" width="880" height="{height}" font-family="Helvetica, Arial, sans-serif" font-size="13" fill="{TEXT}">
 <title>Outage of a floating IP after a node crash, against the silence that each engine tolerates</title>
-<text x="2" y="18" font-size="15"><tspan font-weight="bold">Outage against tolerance.</tspan> Medians; nearer to the dashed line is better.</text>
+<text x="2" y="18" font-size="15"><tspan font-weight="bold">Outage against tolerance.</tspan> Medians; at an equal tolerance, lower is better.</text>
 <path d="M{LEFT} {TOP}v{SIDE}h{SIDE}" stroke="{TEXT}" fill="none"/><path d="M{LEFT} {BOTTOM}l{SIDE} -{SIDE}" stroke="{TEXT}" stroke-dasharray="4"/>
 <text x="{}" y="{}" text-anchor="middle">longest silence without an alarm</text>
 <text transform="translate(16 {}) rotate(-90)" text-anchor="middle">outage of the address after a crash</text>
