@@ -307,14 +307,14 @@ fn two_clusters_share_an_interface() {
     };
     let of_first = start(&first);
     let of_second = start(&second);
+    let of_third = start(&cluster("east", [5405, 5421], [11, 12]));
     for daemon in [&of_first[1], &of_second[1]] {
         let link = daemon.client().expect("it answers").link().expect("a link").remove(0);
         assert_ne!(link.datapath.hook.name(), "socket", "{}", link.choice());
     }
     // Whatever two daemons could take from one another is refused to the second.
     for (name, ports, hosts, code, why) in [
-        ("other", [5405, 5621], [1, 2], Exit::Interface, "needs its own port"),
-        ("other", [5405, 5621], [11, 12], Exit::Interface, "needs its own port"),
+        ("other", [5405, 5621], [1, 2], Exit::Interface, "needs its own address or its own port"),
         ("other", [5605, 5421], [1, 2], Exit::Interface, "[ring] port"),
         ("north", [5605, 5621], [1, 2], Exit::Running, "another cluster has the same name"),
     ] {
@@ -325,7 +325,7 @@ fn two_clusters_share_an_interface() {
         assert_contains(&said, why);
     }
     // They have harmed nobody.
-    for daemon in of_first.iter().chain(&of_second) {
+    for daemon in of_first.iter().chain(&of_second).chain(&of_third) {
         assert!(daemon.until("its status", |_| true).quorate);
     }
 }
