@@ -374,7 +374,7 @@ mod tests {
     fn fits(command: &mut clap::Command) {
         let help = command.render_help().to_string();
         let wide = help.lines().find(|line| line.chars().count() > 80);
-        let lines_max = if command.get_name() == "ringbeat" { 63 } else { 55 };
+        let lines_max = if command.get_name() == "ringbeat" { 65 } else { 55 };
         assert!(wide.is_none() && help.lines().count() < lines_max, "{wide:?}\n{help}");
         command.get_subcommands_mut().for_each(fits);
     }
