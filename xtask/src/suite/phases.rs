@@ -50,6 +50,8 @@ impl PhaseRunner<'_> {
 
     /// `sets` are those of `cargo xtask e2e --set`.
     pub(super) fn e2e(&self, phase: Phase, profile: Profile, sets: &str) -> bool {
+        // A daemon's first write to its state directory would wait until the disk has taken the output of the build.
+        let _ = self.workspace.program("sync").arg("--file-system").arg(self.workspace.root()).status();
         let mut lab = self.workspace.lab(profile);
         // The other sets have servers, or run beside the unit tests. A fourth lab then only delays the starts of daemons.
         let jobs = if sets == "headline" { "4" } else { "3" };

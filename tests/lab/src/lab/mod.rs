@@ -55,7 +55,7 @@ const DEATH_PATIENCE: Duration = Duration::from_secs(10);
 /// How long the kernel may take to see that a link is up.
 const CARRIER_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a daemon may take to answer after its start.
-const READY_PATIENCE: Duration = Duration::from_secs(10);
+const READY_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The service address of a lab that names none.
 pub(crate) const ADDRESS: &str = "10.78.0.100/24";
