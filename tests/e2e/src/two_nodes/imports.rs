@@ -162,7 +162,8 @@ pub(super) fn keepalived(ctx: &mut Ctx) -> Result<()> {
     ctx.step("a graceful restart runs no script, and a deleted route returns");
     let (n1, before) = (lab.node("n1")?, (it.log("n1"), it.log("n2")));
     client(&n1)?.handover(10_000)?;
-    n1.stop(SOON)?;
+    // The page's commands have started the daemons, so the lab does not know their processes.
+    it.run("n1", "systemctl stop ringbeatd")?;
     n1.start(&StartOptions::default())?;
     all_quorate(lab)?;
     it.run("n1", "ip route del 198.51.100.0/24")?;
@@ -197,7 +198,7 @@ pub(super) fn keepalived(ctx: &mut Ctx) -> Result<()> {
     it.write("n1.down", "")?;
     it.logs("n2", "MASTER 100 1 1")?;
     it.run("n1", "rm n1.down")?;
-    lab.node("n2")?.kill()?;
+    it.run("n2", "pkill -KILL --oldest --exact ringbeatd")?;
     it.logs("n1", "MASTER 150 1 1")?;
     lab.node("n2")?.start(&StartOptions::default())?;
     it.logs("n2", "BACKUP 100 0 0")?;
