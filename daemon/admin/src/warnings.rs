@@ -37,11 +37,11 @@ fn missing_monitors(desired: &Desired, index: &ResourceIndex<'_>) -> Option<Rema
         .flat_map(|clone| desired.primitives_of(&clone.name))
         .collect();
     let is_unwatched = |resource: &&Resource| {
-        !index.meta(&resource.name).has_default_monitor() && !promotable.contains(&resource.name) && {
-            let whole = desired.whole(resource);
-            whole.default_monitor_ms().is_some()
-                && !whole.operations.iter().any(|it| it.watches(Role::Started))
+        if index.meta(&resource.name).has_default_monitor() || promotable.contains(&resource.name) {
+            return false;
         }
+        let whole = desired.whole(resource);
+        whole.default_monitor_ms().is_some() && !whole.operations.iter().any(|it| it.watches(Role::Started))
     };
     Some(Remark {
         is_error: false,

@@ -340,8 +340,10 @@ impl NodeChange {
         })?;
 
         // Only now, because until here the way back needs them.
-        for (_, shell) in self.leavers.iter_mut().filter(|_| self.rename.is_none()) {
-            secrets::delete(shell, &self.next)?;
+        if self.rename.is_none() {
+            for (_, shell) in &mut self.leavers {
+                secrets::delete(shell, &self.next)?;
+            }
         }
         if self.rotates_key { self.replace_key() } else { Ok(()) }
     }

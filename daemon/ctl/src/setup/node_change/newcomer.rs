@@ -58,7 +58,9 @@ impl Newcomer {
             membership == Membership::Outside && is_former_file(&facts.config, next.config);
         if is_unretired {
             member::check_idle(&mut shell)?;
-            facts.key.take_if(|_| !has_key);
+            if !has_key {
+                facts.key = None;
+            }
         }
         if is_unretired || membership == Membership::Renamed {
             // As the machine will be once it is retired.
