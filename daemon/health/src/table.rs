@@ -360,6 +360,14 @@ crate::kind::fault_table! {
         "the agent reports \"running\" after its stop, so one of the two actions is broken": "{subject} on {node}",
         "An agent reports its resource as running after its own stop.",
         "repair the agent, then run `ringbeat resource cleanup NAME`";
+    SbdNotRunning = "sbd_not_running", Critical, Host, "fence devices";
+        "sbd does not run, so a fencing would succeed without a reset": "{subject} on {node}",
+        "A node has a fence device with the agent `fence_sbd`, and no sbd that would read its poison pill.",
+        "run `systemctl enable --now ringbeat-sbd` on that node";
+    DrbdHandlerForeign = "drbd_handler_foreign", Critical, Host, "resources";
+        "DRBD's fence handler needs Pacemaker, so a stale replica can be promoted": "{subject} on {node} ({detail})",
+        "DRBD's configuration still [has Pacemaker's handler](migrate-from-pacemaker.md#replace-drbds-handler).",
+        "replace that handler with ringbeat-drbd, on both of DRBD's nodes";
     UnitUnordered = "unit_unordered", Warning, Host, "resources";
         "cannot order the unit before the daemon, so a reboot may stop it first": "{subject} on {node} ({detail})",
         "The daemon could not give a running unit its drop-in.",

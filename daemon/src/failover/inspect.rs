@@ -10,6 +10,7 @@ mod history;
 mod node_check;
 mod obstacles;
 mod ports;
+mod safeguards;
 mod start_test;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,13 +167,17 @@ impl Inspector {
         let watchdog = Self::unusable_watchdog(&wanted, controller);
         let in_use = Self::addresses_in_use(controller);
         let own = controller.nodes().own_name();
+        let is_witness: bool = controller.is_witness();
         let look = move || {
+            let devices: Option<Finding> =
+                if is_witness { None } else { safeguards::check_devices(&files, &own) };
             let conflicts = conflicts::conflicts(&files, &host, &in_use);
             let findings = files::files(&files, &host)
                 .into_iter()
                 .chain(files::missing_scripts(&files, &own))
                 .chain(conflicts)
                 .chain(watchdog)
+                .chain(devices)
                 .collect();
             door.tell(FailoverMessage::Seen { question, findings });
         };

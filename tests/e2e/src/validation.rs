@@ -9,6 +9,7 @@ use ringbeat_lab::{LabSpec, bench::failover::services::apply};
 use crate::{
     Ctx, PACKAGES, Skip, Test,
     support::{
+        commands::{self, ringbeat, shell},
         config_apply::command,
         expect::{all_up, client, wait},
         resources::{LONG, is_at_rest, report, runs_on},
@@ -31,6 +32,7 @@ pub(super) const TESTS: &[Test] = &[
         run: |ctx| reload(ctx, "heartbeat:Dummy"),
     },
     Test { name: "validation/shared_outlet", needs: crate::ALL, timeout: LONG, run: shared_outlet },
+    Test { name: "validation/sbd", needs: crate::ALL, timeout: LONG, run: sbd },
 ];
 
 fn each_node_looks(ctx: &mut Ctx) -> Result<()> {
@@ -170,5 +172,33 @@ fn shared_outlet(ctx: &mut Ctx) -> Result<()> {
             "{words:?}: {text}"
         );
     }
+    lab.down()
+}
+
+/// A process of that name stands in for sbd. `tests/vm` runs the real one.
+fn sbd(ctx: &mut Ctx) -> Result<()> {
+    let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    all_up(&lab)?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    let start_sbd: &str = "cp /bin/sleep /run/sbd; /run/sbd 1000 >/dev/null 2>&1 & echo $! >/run/sbd.pid";
+    let add: &str = "stonith add pill /nowhere/fence_sbd --node n1 --node n2 --node n3 devices=/dev/shared";
+    ringbeat(&n1, "resource add idle service -- /bin/sleep 1000", 0)?;
+    for name in ["n1", "n3"] {
+        shell(&lab.node(name)?, start_sbd)?;
+    }
+    let (code, refusal) = commands::command(&n1, &add.split(' ').collect::<Vec<_>>())?;
+    ensure!(code != 0 && refusal.contains("sbd does not run") && refusal.contains("n2"), "{refusal}");
+
+    shell(&n2, start_sbd)?;
+    ringbeat(&n1, add, 0)?;
+    let is_reported = || {
+        Ok::<_, anyhow::Error>(
+            commands::command(&n1, &["mon", "-1"])?.1.contains("without a reset: pill on n2"),
+        )
+    };
+    shell(&n2, "kill $(cat /run/sbd.pid)")?;
+    wait("mon reports the end of sbd", is_reported)?;
+    shell(&n2, start_sbd)?;
+    wait("the report ends", || Ok(!is_reported()?))?;
     lab.down()
 }

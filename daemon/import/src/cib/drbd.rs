@@ -18,6 +18,11 @@ const PACEMAKER_PROGRAMS: [&str; 6] =
 /// By the handler's name: its place if it needs Pacemaker.
 type Handlers = BTreeMap<String, Option<Location>>;
 
+/// Where a DRBD resource has a handler that needs Pacemaker. `path` is the agent's parameter `drbdconf`, which may be empty.
+pub fn drbd_pacemaker_handler(files: &HostFiles, path: &str, resource: &str) -> Option<Location> {
+    DrbdConf::read(files, if path.is_empty() { CONF_PATH } else { path }).ok()?.pacemaker_handler(resource)
+}
+
 #[derive(Default)]
 pub(super) struct DrbdConf {
     common: Handlers,

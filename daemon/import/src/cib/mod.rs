@@ -35,6 +35,7 @@ use ringbeat_policy::desired::{
 };
 
 use self::drbd::DrbdConf;
+pub use self::drbd::drbd_pacemaker_handler;
 use self::environment::PacemakerEnvironment;
 use self::fence_options::DeviceEffect;
 pub use self::machine::LocalMachine;

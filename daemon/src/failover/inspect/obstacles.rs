@@ -1,6 +1,6 @@
 //! Repeatedly checks which resources could not start on this node. Only the readiness report and drills use the result.
 //!
-//! It has a thread of its own, because a disk may hang.
+//! It has a thread of its own, because a disk may hang. That thread also reports the faults of [`safeguards`].
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -22,8 +22,10 @@ use ringbeat_policy::desired::{Desired, Kind, NotifyState, Resource, Route, is_l
 
 use super::files::{file, program_at, taken, ungated};
 use super::ports::PortTable;
+use super::safeguards;
 use crate::failover::runner::OCF_ROOT;
 use crate::failover::{Host, Starts};
+use crate::faults::FaultObserver;
 use crate::messages::{FailoverDoor, FailoverMessage};
 use crate::netstack::carrier;
 use crate::netstack::netlink::Netlink;
@@ -65,10 +67,12 @@ impl ObstacleWatch {
 fn watch(desired: &ArcSwap<Desired>, own: &str, host: &Host, door: &FailoverDoor) {
     let mut known = BTreeMap::new();
     let mut known_ports = ServicePorts::new();
+    let observer = FaultObserver::default();
     loop {
         let count = desired.load().resources.len() as u32;
         std::thread::sleep(INTERVAL + INTERVAL_STEP * count);
         let desired: Arc<Desired> = desired.load_full();
+        observer.report(safeguards::faults(&desired, own));
         let table = PortTable::read(&desired, host);
         let ports: ServicePorts = table.of_resources();
         if ports != known_ports {
