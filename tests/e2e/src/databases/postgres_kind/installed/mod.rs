@@ -21,6 +21,7 @@ pub(crate) const TESTS: &[Test] = &[
     Test { name: "installed/file_key_and_store", needs: SERIES, timeout: LONG, run: file_key_and_store },
     Test { name: "installed/foreign_store", needs: PACKAGES, timeout: LONG, run: foreign_store },
     Test { name: "installed/reboot", needs: PACKAGES, timeout: LONG, run: reboot },
+    Test { name: "installed/reboot_beside_a_loss", needs: SERIES, timeout: LONG, run: reboot_beside_a_loss },
     Test { name: "installed/rename", needs: PACKAGES, timeout: LONG, run: rename },
     Test { name: "installed/restore", needs: PACKAGES, timeout: LONG, run: restore },
     Test { name: "installed/shared_witness", needs: PACKAGES, timeout: LONG, run: shared_witness },
@@ -217,6 +218,22 @@ fn reboot(ctx: &mut Ctx) -> Result<()> {
         servers.shell("n2", "systemctl disable unplug; ip link set hb1 up")?;
         rebooted.extend(servers.run("n3", &all.replace("--all", "n2 n3 --no-reboot"), 0, "Done with n2, n3")?);
         ensure!(rebooted == ["n2"] && fs::read_to_string(&log)? == "n2\nn3\n", "{rebooted:?}");
+        servers.is_ok("n1", "3 of 3 nodes")
+    })?;
+    site.finish()
+}
+
+/// The reboot of n2 would leave n1 without quorum.
+fn reboot_beside_a_loss(ctx: &mut Ctx) -> Result<()> {
+    let mut site: Site = Site::new(ctx, THREE_NODES)?;
+    site.job("a node that is lost while another is patched", Cost::Outage, |servers| {
+        let line: &str = "cluster reboot n2 --yes --run 'ssh n3 systemctl stop ringbeatd'";
+        let early: Vec<String> =
+            servers.run("n1", &format!("{line} --wait 20s"), 5, "the cluster is not healthy")?;
+        ensure!(early.is_empty(), "{early:?} has rebooted");
+        servers.shell("n1", "ringbeat quorum | grep 'quorate: yes'; ringbeat cluster start n3")?;
+        let rebooted: Vec<String> = servers.run("n1", line, 0, "Done with n2")?;
+        ensure!(rebooted == ["n2"], "{rebooted:?}");
         servers.is_ok("n1", "3 of 3 nodes")
     })?;
     site.finish()
