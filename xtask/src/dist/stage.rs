@@ -99,6 +99,7 @@ impl StagedTree {
             "daemon/sim/src/adversaries/lease/mutants.md",
             "ebpf/maps.md",
             "tests/README.md",
+            "tests/vm/README.md",
             "packaging/README.md",
             "CONTRIBUTING.md",
         ] {
