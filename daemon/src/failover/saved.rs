@@ -191,9 +191,13 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_of_release_0_5_0_opens_whole() {
-        let mut sample: serde_json::Value =
-            serde_json::from_str(include_str!("../../../tests/stored/0.5.0-control.restart")).unwrap();
+    fn the_samples_of_the_releases_open_whole() {
+        opens_whole(include_str!("../../../tests/stored/0.5.0-control.restart"));
+        opens_whole(include_str!("../../../tests/stored/0.6.0-control.restart"));
+    }
+
+    fn opens_whole(text: &str) {
+        let mut sample: serde_json::Value = serde_json::from_str(text).unwrap();
         sample["graceful"]["until_ns"] = u64::MAX.into();
         let folder = tempfile::tempdir().unwrap();
         let control = folder.path().join("control");

@@ -28,7 +28,7 @@ macro_rules! of_each {
         &[$(Test { name: concat!("stored/by_", $release), needs: ALL, timeout: LONG, run: |ctx| open(ctx, $release) }),*]
     };
 }
-pub(super) const TESTS: &[Test] = of_each!("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0");
+pub(super) const TESTS: &[Test] = of_each!("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0");
 
 /// The nodes of a sample. n3 had shut down before them.
 const SAMPLED: [&str; 2] = ["n1", "n2"];
