@@ -9,11 +9,11 @@ use crate::{
     ALL, Ctx, Test,
     support::{
         commands::{prints, ringbeat, shell},
-        expect::{all_up, status, wait},
+        expect::{all_up, status, wait, wait_for},
         floating_ip::{count, runs},
         node_config::all_quorate,
         pinger::Pinger,
-        resources::LONG,
+        resources::{LONG, SERVER},
     },
 };
 
@@ -182,7 +182,8 @@ fn pair_with_a_witness(ctx: &mut Ctx) -> Result<()> {
     })?;
 
     for (node, other) in [("n1", "n2"), ("n2", "n1")].iter().cycle().take(2 * runs()) {
-        prints(&n2, "mon -1", &["OK: "])?;
+        // From its third outage on, the link is held down for some seconds, and is then reported until it has been stable for ten.
+        wait_for(SERVER, "mon says OK", || Ok(ringbeat(&n2, "mon -1", 0).is_ok()))?;
         cut_off(ctx, &lab, node, &[IPV4])?;
         let other = lab.node(other)?;
         let shown = ringbeat(&other, "mon -1", 1)?;
