@@ -33,7 +33,8 @@ const MARIADB: Recipe = Recipe {
         read: "SELECT number FROM written;",
     },
     port: 3306,
-    install: "printf '[mariadbd]\\ninnodb_log_file_size = 8M\\ninnodb_buffer_pool_size = 32M\\n' \
+    // The nodes share the usual directory, and the names of temporary tables have only the process id.
+    install: "printf '[mariadbd]\\ntmpdir = /dev/shm\\ninnodb_log_file_size = 8M\\ninnodb_buffer_pool_size = 32M\\n' \
               > /etc/mysql/mariadb.conf.d/80-small.cnf
               mariadb-install-db --user=mysql --skip-test-db",
     create: "mariadb -e 'CREATE DATABASE app; CREATE TABLE app.written (number bigint PRIMARY KEY); \

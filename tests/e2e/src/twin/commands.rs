@@ -33,7 +33,7 @@ const COMMANDS: &[[&str; 3]] = &[
     ["enable", "resource enable $1 --wait=15s", SAME],
     ["unmanage", "resource unmanage $1", SAME],
     ["manage", "resource manage $1", SAME],
-    ["move", "resource move-with-constraint $* --wait=15s", "resource move $* --wait=15s"],
+    ["move", "resource move-with-constraint $* --wait=15s", "resource move $* --keep --wait=15s"],
     ["ban", "resource ban $* --wait=15s", SAME],
     ["clear", "resource clear $1", SAME],
     ["restart", "resource restart $* --wait=15s", SAME],

@@ -34,8 +34,8 @@ use crate::{
 const POLL: Duration = Duration::from_millis(100);
 /// For a failover, or for a recovery. A hung server costs four action timeouts.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
-/// In place of the page's minute.
-const ACTION_TIMEOUT: &str = "timeout_ms = 15000";
+/// In place of the agents' advice, which is up to two minutes.
+const ACTION_TIMEOUT: &str = "cluster = { operation_timeout_ms = 15000 }\n";
 /// A power cut in the lab keeps the page cache, so a sync would only load the machine's disk.
 const SMALL_SERVER: &str = "printf 'fsync = off\\nshared_buffers = 16MB\\n' >> ha/node.conf";
 const STANDBY_FILE: &str = "/var/lib/postgresql/ha/data/standby.signal";
@@ -145,7 +145,7 @@ impl Database {
         } else {
             write!(text, "[[fence_device]]\nname = \"power\"\nagent = {:?}\n", cluster.fence.agent())?;
         }
-        cluster.apply(&text.replace("timeout_ms = 60000", ACTION_TIMEOUT))?;
+        cluster.apply(&format!("{ACTION_TIMEOUT}{text}"))?;
         Ok(cluster)
     }
 
