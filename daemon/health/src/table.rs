@@ -361,7 +361,7 @@ crate::kind::fault_table! {
         "An agent reports its resource as running after its own stop.",
         "repair the agent, then run `ringbeat resource cleanup NAME`";
     SbdNotRunning = "sbd_not_running", Critical, Host, "fence devices";
-        "sbd does not run, so a fencing would succeed without a reset": "{subject} on {node}",
+        "sbd does not run, so a fencing may succeed without a reset": "{subject} on {node}",
         "A node has a fence device with the agent `fence_sbd`, and no sbd that would read its poison pill.",
         "run `systemctl enable --now ringbeat-sbd` on that node";
     DrbdHandlerForeign = "drbd_handler_foreign", Critical, Host, "resources";
