@@ -16,7 +16,7 @@ pub(super) const BINARIES: [&str; 3] = ["ringbeat", "ringbeatd", "ringbeat-postg
 pub(super) const DOC: &str = "usr/share/doc/ringbeat";
 
 /// Files of the source tree, and where they are installed.
-const COPIED: [(&str, &str); 14] = [
+const COPIED: [(&str, &str); 15] = [
     ("packaging/firewalld.xml", "usr/lib/firewalld/services/ringbeat.xml"),
     ("packaging/ringbeatd.service", "usr/lib/systemd/system/ringbeatd.service"),
     ("packaging/ringbeatd-witness@.service", "usr/lib/systemd/system/ringbeatd-witness@.service"),
@@ -26,6 +26,7 @@ const COPIED: [(&str, &str); 14] = [
     ("packaging/corosync/ringbeatd.service.conf", "usr/share/ringbeat/systemd/ringbeatd.service.conf"),
     ("packaging/man/ringbeat-corosync.8", "usr/share/man/man8/ringbeat-corosync.8"),
     ("packaging/ringbeat.default", "etc/default/ringbeat"),
+    ("packaging/man/ringbeat-drbd.8", "usr/share/man/man8/ringbeat-drbd.8"),
     ("packaging/man/ringbeat-postgres.8", "usr/share/man/man8/ringbeat-postgres.8"),
     ("packaging/man/ringbeatd.8", "usr/share/man/man8/ringbeatd.8"),
     ("packaging/man/ringbeat.toml.5", "usr/share/man/man5/ringbeat.toml.5"),
