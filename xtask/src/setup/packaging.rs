@@ -19,9 +19,10 @@ const GUEST: [Thing; 5] = [
 ];
 
 /// What the Debian guests need in addition.
-const DEBIAN_GUEST: [Thing; 4] = [
+const DEBIAN_GUEST: [Thing; 5] = [
     required("rpm", "`rpmbuild` makes the RPM for the upgrade", "rpmbuild"),
     required("curl", "the client fetches the page with it", "curl"),
+    required("iputils-ping", "the client measures an outage with it", "ping"),
     required("e2fsprogs", "`mke2fs` makes the guests' disk", "mke2fs"),
     required("mmdebstrap", "it installs Debian on the guests' disk", "mmdebstrap"),
 ];
