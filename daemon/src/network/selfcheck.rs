@@ -14,6 +14,8 @@ const FORGET_NS: u64 = 10_000_000_000;
 /// A peer is reported after so many probes each way, and so long, without one answer.
 const PROBES_MIN: u64 = 4;
 const WINDOW_NS: u64 = 400_000_000;
+/// Two reports change the datapath. On a link with a long timeout they must outlast the delays that it tolerates, up to a lease.
+const WINDOW_MAX_NS: u64 = 1_000_000_000;
 /// The first word of a report; no message of membership begins like that, and earlier releases ignore it.
 const MAGIC: [u8; 8] = *b"RBNOANS1";
 
@@ -67,7 +69,7 @@ impl LinkCheck {
     }
 
     /// Takes a peer's counters. True if it is to be sent a report.
-    pub fn lacks_answers(&mut self, slot: u8, now: Counters, now_ns: u64) -> bool {
+    pub fn lacks_answers(&mut self, slot: u8, now: Counters, timeout_ns: u64, now_ns: u64) -> bool {
         let window = &mut self.windows[usize::from(slot) % NODES_MAX];
         let Some((then, since_ns)) = window.filter(|(then, _)| then.answers == now.answers) else {
             *window = Some((now, now_ns));
@@ -75,7 +77,7 @@ impl LinkCheck {
         };
         // A probe proves life only if it returns a fresh stamp, so frames do pass both ways.
         let proven = |counters: Counters| counters.probes_answered.saturating_sub(counters.unproven);
-        let is_lacking = now_ns >= since_ns + WINDOW_NS
+        let is_lacking = now_ns >= since_ns + (timeout_ns / 2).clamp(WINDOW_NS, WINDOW_MAX_NS)
             && now.probes_sent >= then.probes_sent + PROBES_MIN
             && proven(now) >= proven(then) + PROBES_MIN;
         if is_lacking {
@@ -114,7 +116,7 @@ mod tests {
     fn only_a_peer_that_probes_and_never_answers_is_reported() {
         let reports = |at: fn(u64) -> Counters| {
             let mut check = LinkCheck::default();
-            (0..=10).filter(|look| check.lacks_answers(1, at(look * 20), look * 100 * MS)).count()
+            (0..=10).filter(|look| check.lacks_answers(1, at(look * 20), 20 * MS, look * 100 * MS)).count()
         };
         assert_eq!(reports(|beats| counters(beats, 0, beats)), 2);
         assert_eq!(reports(|beats| counters(beats, beats / 20, beats)), 0, "a lossy link");
@@ -124,6 +126,18 @@ mod tests {
             0,
             "a one-way cut"
         );
+    }
+
+    #[test]
+    fn answers_may_be_as_late_as_the_timeout_allows() {
+        let reports = |timeout_ms: u64| {
+            let mut check = LinkCheck::default();
+            let lacks = |look: &u64| {
+                check.lacks_answers(1, counters(*look, 0, *look), timeout_ms * MS, look * 100 * MS)
+            };
+            (0..20).filter(lacks).count()
+        };
+        assert_eq!([500, 2000, 60_000].map(reports), [4, 1, 1]);
     }
 
     #[test]

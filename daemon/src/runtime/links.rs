@@ -384,7 +384,7 @@ impl Links {
                 if view.balances.entry(slot).or_default().is_stuck(&counters) {
                     self.network.report_stuck(index, slot);
                 }
-                if view.check.lacks_answers(slot, counters, now_ns) {
+                if view.check.lacks_answers(slot, counters, link.deadline_ns, now_ns) {
                     self.send(1 << slot, &selfcheck::report(link.id), false, supervisor);
                 }
             }
