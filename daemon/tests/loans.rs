@@ -10,7 +10,7 @@ use ringbeatd::sys::realtime::{enter, is_over_budget, lend, set_budget, settle_l
 
 /// Well within the budget; all loans together are three times as much.
 const WORK: Duration = Duration::from_millis(40);
-const LOANS: usize = 15;
+const LOANS: usize = 60;
 
 #[test]
 fn loans_do_not_add_up() {

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use ringbeatd::sys::realtime::{enter, is_over_budget, set_budget};
+use ringbeatd::sys::realtime::{enter, is_over_budget, set_budget, thread_cpu_ns};
 
 use crate::policy;
 
@@ -27,4 +27,22 @@ fn over_budget_is_back_to_normal() {
         assert_eq!(policy::policy(), "0", "SCHED_OTHER again");
     });
     ran_away.join().expect("no assertion failed");
+}
+
+/// The daemon's start takes this long on an emulated processor.
+#[test]
+fn half_a_second_of_work_is_no_runaway() {
+    if !ringbeat_test_support::in_own_process() {
+        return;
+    }
+    set_budget().expect("a budget");
+    let worked = std::thread::spawn(|| {
+        if let Err(error) = enter(1) {
+            return ringbeat_test_support::skipped(error);
+        }
+        let end_ns = thread_cpu_ns() + 500_000_000;
+        while thread_cpu_ns() < end_ns {}
+        assert_eq!((is_over_budget(), policy::policy().as_str()), (false, "1"), "still SCHED_FIFO");
+    });
+    worked.join().expect("no assertion failed");
 }

@@ -39,8 +39,11 @@ pub const FAILOVER_PRIORITY: i32 = 50;
 const LONG_SLICE_NS: u64 = 20_000_000;
 /// A sleep that is not over before it has begun.
 const NAP: Duration = Duration::from_micros(50);
-/// CPU time without a pause after which real-time scheduling is given up, in µs.
-const BUDGET_US: u64 = 200_000;
+/// CPU time without a pause after which real-time scheduling is given up, in µs. That lasts until the daemon restarts, so the start or
+/// a large plan on a slow machine must fit. It is below the 950 ms at which the kernel throttles all real-time threads of a core.
+const BUDGET_US: u64 = 800_000;
+/// The same for a [`Breath`], in µs. The probe thread has no long work to do, and keeps the main loop from its core.
+const BREATH_US: u64 = 200_000;
 /// CPU time after which the kernel ends the process, in µs: the last line, should the handler not run.
 const BUDGET_HARD_US: u64 = 5_000_000;
 /// The most memory that is locked, in bytes.
@@ -203,7 +206,7 @@ pub struct Breath {
 }
 
 impl Breath {
-    /// To be called in each round. A thread that has not slept for the time of the budget is put back to normal scheduling,
+    /// To be called in each round. A thread that has not slept for [`BREATH_US`] is put back to normal scheduling,
     /// whatever has become of the others.
     pub fn taken(&mut self, has_slept: bool) {
         if has_slept {
@@ -211,7 +214,7 @@ impl Breath {
             return;
         }
         let used_ns = thread_cpu_ns();
-        if used_ns > *self.held_since_ns.get_or_insert(used_ns) + BUDGET_US * 1000 {
+        if used_ns > *self.held_since_ns.get_or_insert(used_ns) + BREATH_US * 1000 {
             self.held_since_ns = None;
             BREATHLESS.store(true, Ordering::Release);
             OVER_BUDGET.store(true, Ordering::Release);
@@ -440,7 +443,7 @@ mod tests {
             return ringbeat_test_support::skipped("needs real-time scheduling");
         }
         super::set_budget().expect("a limit");
-        for second_ns in (1..=30).map(|it| it * 1_000_000_000) {
+        for second_ns in (1..=120).map(|it| it * 1_000_000_000) {
             courtesy.look(second_ns);
             let end_ns = super::thread_cpu_ns() + super::COURTESY_NS;
             while super::thread_cpu_ns() < end_ns {}
@@ -459,7 +462,7 @@ mod tests {
         assert!(!super::is_breathless());
         // That others have given up is no reason to go on.
         super::OVER_BUDGET.store(true, super::Ordering::Release);
-        while super::thread_cpu_ns() < start_ns + super::BUDGET_US * 1000 + 1_000_000 {
+        while super::thread_cpu_ns() < start_ns + super::BREATH_US * 1000 + 1_000_000 {
             std::hint::spin_loop();
         }
         breath.taken(false);

@@ -316,7 +316,7 @@ fn no_real_time_limits(ctx: &mut Ctx) -> Result<()> {
         Ok(line.context("no such limit")?.split_whitespace().take(2).map(str::to_owned).collect())
     };
     let daemon = node.daemon()?.context("a daemon")?.pid;
-    ensure!(limit(format!("/proc/{daemon}/limits").into())?[0] == "200000", "the daemon has no budget");
+    ensure!(limit(format!("/proc/{daemon}/limits").into())?[0] == "800000", "the daemon has no budget");
     let service = ask(&lab, PROCESS)?.context("the service answers")?;
     let inherited = limit(node.root()?.join(format!("proc/{service}/limits")))?;
     ensure!(inherited == limit("/proc/self/limits".into())?, "the service has {inherited:?}");
