@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 use ringbeat_core::failover::Act;
-use ringbeat_policy::desired::{Desired, Fence, Kind, Meta, PlacementStrategy};
+use ringbeat_policy::desired::{Desired, Fence, Kind, Meta, PlacementStrategy, Resource};
 use ringbeat_policy::plan::Task;
 use ringbeat_policy::score::Score;
 
-use super::clients;
 use super::single_active::{NOTICE_NS, is_availability_first};
+use super::{clients, timely};
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::World;
@@ -119,17 +119,17 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         .iter()
         .any(|location| names.contains(&*location.resource) && location.node != Some(format!("n{slot}")));
     let is_loose: bool = is_unsticky || prefers_other;
+    // A new view can cancel the migration off a node that is being emptied. Its target is then cleaned up, where nothing runs.
+    let cleans_target = || {
+        let is_absent = |it: &Resource| super::held::present_on(world, it) >> slot & 1 == 0;
+        desired.resources.iter().any(|it| it.name == name && is_absent(it))
+    };
+    let helps_to_empty =
+        |nodes: u64| nodes >> slot & 1 == 1 || nodes & hosts != 0 && (names.len() > 1 || cleans_target());
     let is_commanded: bool = names.iter().any(|name| changes.resources.contains(*name))
-        || changes.emptied >> slot & 1 == 1
-        || names.len() > 1 && changes.emptied & hosts != 0
+        || helps_to_empty(changes.emptied)
         || changes.shifts_load
             && (is_loose || desired.cluster.placement_strategy != PlacementStrategy::Default);
-    // A new view can cancel the migration off a node that is being emptied. Its target is then cleaned up, where nothing runs.
-    let cleans_target: bool = changes.emptied & hosts != 0
-        && desired
-            .resources
-            .iter()
-            .any(|it| it.name == name && super::held::present_on(world, it) >> slot & 1 == 0);
     // The loss of these nodes may move it.
     let is_moved_by = |nodes: u64| nodes != 0 && is_loose || names.len() > 1 && nodes & hosts != 0;
     let ports = &world.facts.ports;
@@ -137,7 +137,6 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let follows_clients = (has_address || is_loose)
         && if act.fence == Fence::Lease { ports.was_any_worse } else { ports.was_any_worse_for_long };
     let is_needed = is_commanded
-        || cleans_target
         || follows_clients
         || is_loose && clients::is_checking(world) && world.reaches_clients(slot)
         || prefers_other && clients::has_started_in_outage(world)
@@ -150,12 +149,17 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         || absent != 0 && (may_be_displaced || has_lost_gateways)
         || may_move && (absent != 0 || !failures.is_empty())
         || act.task == Task::Demote && world.upper.story.has_changing_scores;
+    // A node that cannot read the configuration is emptied: after the change, or once a node that can read it returns.
+    let outdated: u64 = if episode.replaced.is_empty() {
+        timely::unable_to_read(world)
+    } else {
+        world.upper.story.old_builds
+    };
     let is_excused = || {
         is_starved(world, slot)
             || is_cut(world, slot, act.fence != Fence::Lease)
             || Exemption::FailedDisk.excuses(is_moved_by(episode.starved))
-            || Exemption::OldBuild
-                .excuses(world.upper.story.old_builds >> slot & 1 == 1 && !episode.replaced.is_empty())
+            || Exemption::OldBuild.excuses(helps_to_empty(outdated))
     };
     let promise: &str = if changes.has_ended_hold { "hold_ends_quietly" } else { "needless_stop" };
     (!is_needed && !is_excused()).then(|| (promise, format!("{slot} begins to {} {name}", act.task)))
