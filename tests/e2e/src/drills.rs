@@ -12,7 +12,7 @@ use crate::{
         expect::{all_up, client, wait},
         fence_device::Fence,
         host_tools::{expect, run},
-        resources::{LONG, runs_on},
+        resources::{Agent, LONG, runs_on},
     },
 };
 
@@ -23,6 +23,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "drills/failing_steps", needs: ALL, timeout: LONG, run: failing_steps },
     Test { name: "drills/fencing", needs: ALL, timeout: LONG, run: fencing },
     Test { name: "drills/unready_node", needs: ALL, timeout: LONG, run: unready_node },
+    Test { name: "drills/slow_replicas", needs: ALL, timeout: LONG, run: slow_replicas },
 ];
 
 /// A sticky group on n2, whose service exits where the file /run/broken exists.
@@ -216,5 +217,43 @@ fn fencing(ctx: &mut Ctx) -> Result<()> {
         "n2 went silent; check the outlet of n3",
     )?);
     drop(fence);
+    lab.down()
+}
+
+/// After each promotion of the drill, the replicas cannot be promoted for two or three seconds.
+fn slow_replicas(ctx: &mut Ctx) -> Result<()> {
+    let lab = ctx.running(LabSpec { profile: "wan".to_owned(), addresses: Vec::new(), ..ctx.spec() })?;
+    all_up(&lab)?;
+    let promoted = lab.dir().join("promoted");
+    let script = format!(
+        r#"case $1 in
+start | demote) echo 0 >/run/role ;;
+promote) echo 8 >/run/role; [ ! -e {since} ] || touch {since}; sleep 0.5 ;;
+stop) rm -f /run/role ;;
+monitor) [ -e /run/role ] || exit 7
+    if [ "$(cat /run/role)" = 8 ] || [ $(($(date +%s) - $(date -r {since} +%s || echo 0))) -ge 3 ]
+    then crm_master -l reboot -v 10
+    else crm_master -l reboot -D
+    fi
+    exit "$(cat /run/role)" ;;
+esac
+exit 0"#,
+        since = promoted.display()
+    );
+    let (agent, n1) = (Agent::new(ctx, &script)?, lab.node("n1")?);
+    let text = format!(
+        "cluster.stonith_enabled = false
+        resource = [{{ name = 'db', kind = 'ocf', agent = '{}', operations = [{{ action = 'monitor', interval_ms = 200 }}] }}]
+        clone = [{{ name = 'dbs', of = 'db', promotable = true }}]",
+        agent.name()
+    );
+    apply(&n1, &text)?;
+    wait("all instances can be promoted", || {
+        let plan = run(&lab, "n1", "ringbeat cluster drill --check; :")?;
+        Ok(plan.matches("interrupts db twice").count() == 2)
+    })?;
+    run(&lab, "n1", &format!("touch -d @0 {0}.new; mv {0}.new {0}", promoted.display()))?;
+    let report = run(&lab, "n1", "ringbeat cluster drill --yes")?;
+    ensure!(report.matches("passed").count() == 2, "{report}");
     lab.down()
 }

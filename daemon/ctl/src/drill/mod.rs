@@ -16,7 +16,7 @@ use ringbeat_admin::span::Span;
 use ringbeat_control::{ClientError, FailoverPhase, code};
 use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
 use ringbeat_policy::Status;
-use ringbeat_policy::desired::{Desired, OperationKind, OperationPhase, StoredOperation};
+use ringbeat_policy::desired::{Desired, OperationPhase};
 use ringbeat_policy::scene::holders;
 use serde::Serialize;
 
@@ -134,13 +134,8 @@ fn plan(
     };
     let (targets, fenced) = (known(&options.to)?, known(&options.fence)?);
     let planned = |resource: Option<&String>, node: &String| {
-        let kind = resource.cloned().map_or(OperationKind::DrillFencing, OperationKind::DrillMove);
         let mut step = DrillStep { resource: resource.cloned(), node: node.clone(), ..DrillStep::default() };
-        match plan_drill(
-            StoredOperation { node: Some(node.clone()), ..StoredOperation::new(0, kind) },
-            desired,
-            status,
-        ) {
+        match plan_drill(step.operation(), desired, status) {
             Ok(operation) => {
                 step.restarted = drill_restarts(&operation, desired, status);
                 step.destinations = readiness::destinations(&operation, desired, status);

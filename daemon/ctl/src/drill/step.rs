@@ -9,9 +9,9 @@ use ringbeat_admin::span::Span;
 use ringbeat_control::QuorumNode;
 use ringbeat_control::admin::{Operation, OperationCause, OperationReport, OperationState};
 use ringbeat_control::{Event, EventRecord, ScriptEvent};
-use ringbeat_core::node::admin::drill_fencing_reason;
-use ringbeat_policy::desired::Desired;
-use ringbeat_policy::scene::holders;
+use ringbeat_core::node::admin::{drill_fencing_reason, plan_drill};
+use ringbeat_policy::desired::{Desired, OperationKind, StoredOperation};
+use ringbeat_policy::scene::{holders, is_promotable};
 use serde::Serialize;
 
 use super::{outage, readiness};
@@ -21,6 +21,7 @@ use crate::cluster::Cluster;
 use crate::desired::change::wait;
 use crate::failure::Failure;
 use crate::operation::{self, OperationChannel};
+use crate::wait::Trigger;
 
 /// The main loop publishes an event a moment after the status shows it.
 const EVENT_DELAY: Duration = Duration::from_millis(50);
@@ -29,6 +30,8 @@ const PROBE_INTERVAL_US: u64 = 1000;
 const STAY_MIN_MS: f64 = 900.0;
 /// How long the resources get to come back once the step has no time left.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the replicas get to follow the primary that an earlier step has moved back.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -82,6 +85,12 @@ impl DrillStep {
             .map_or_else(|| format!("fence {}", self.node), |it| format!("move {it} to {}", self.node))
     }
 
+    /// The operation that carries it out, before it is planned.
+    pub(super) fn operation(&self) -> StoredOperation {
+        let kind = self.resource.clone().map_or(OperationKind::DrillFencing, OperationKind::DrillMove);
+        StoredOperation { node: Some(self.node.clone()), ..StoredOperation::new(0, kind) }
+    }
+
     pub(super) fn skip(&mut self, reason: String) {
         (self.result, self.reason) = (StepResult::Skipped, Some(reason));
     }
@@ -93,6 +102,7 @@ impl DrillStep {
         timeout: Duration,
         is_interrupted: &AtomicBool,
     ) -> Result<(), Failure> {
+        self.await_replicas(&cluster, desired, timeout.min(REPLICA_TIMEOUT), is_interrupted)?;
         // The confirmation and the earlier steps may have taken minutes.
         readiness::skip_unready(&cluster, std::slice::from_mut(self), timeout, is_interrupted)?;
         if self.is_unready || is_interrupted.load(Ordering::Relaxed) {
@@ -171,6 +181,26 @@ impl DrillStep {
             cluster.request(&operation::begin(Operation::FailDrill { id }, why))?;
         }
         self.result = if self.reason.is_none() { StepResult::Passed } else { StepResult::Failed };
+        Ok(())
+    }
+
+    /// A step ends once the primary is back, which is before its replicas can be promoted again. If they do not get there in time, the
+    /// daemon refuses this step with the reason.
+    fn await_replicas(
+        &self,
+        cluster: &Cluster<'_>,
+        desired: &Desired,
+        timeout: Duration,
+        is_interrupted: &AtomicBool,
+    ) -> Result<(), Failure> {
+        if self.homes.keys().any(|name| is_promotable(desired, name)) {
+            cluster.output.progress("waiting for the replicas");
+            cluster.wait_until(Trigger::Change, timeout, |view| {
+                Ok(is_interrupted.load(Ordering::Relaxed)
+                    || plan_drill(self.operation(), view.desired()?, view.known_status()?).is_ok())
+            })?;
+            cluster.output.progress("");
+        }
         Ok(())
     }
 
