@@ -25,6 +25,8 @@ use crate::{Broken, Ctx, E2eArgs, Need, Skip, Test, groups, optimized_daemon};
 /// Exit codes of a test's process.
 const SKIPPED: u8 = 77;
 const BROKEN: u8 = 78;
+/// After more context than this, a failure's cause also stands first.
+const CONTEXT_BYTES_MAX: usize = 300;
 
 /// How a run has ended, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +63,11 @@ pub(crate) fn run_one(name: &str, lab: &str) -> ExitCode {
     else {
         return ExitCode::SUCCESS;
     };
-    println!("{}", format!("{error:#}").trim().replace('\n', " | "));
+    // A context may hold the logs of a whole cluster, and readers of a long line see only its start.
+    let (cause, whole) = (error.root_cause().to_string(), format!("{error:#}"));
+    let is_buried: bool = whole.len() - cause.len() > CONTEXT_BYTES_MAX;
+    let reason: String = if is_buried { format!("{cause}\nin full: {whole}") } else { whole };
+    println!("{}", reason.trim().replace('\n', " | "));
     match error {
         error if error.is::<Skip>() => ExitCode::from(SKIPPED),
         error if error.is::<Broken>() => ExitCode::from(BROKEN),
