@@ -8,6 +8,7 @@ use ringbeat_admin::marks::{self, Wish};
 use ringbeat_admin::moves::MovePlanner;
 use ringbeat_admin::outlook::Outlook;
 use ringbeat_admin::span::Span;
+use ringbeat_admin::view::ClusterView;
 use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationState};
 use ringbeat_control::{ClientError, code};
 use ringbeat_policy::desired::{Desired, OperationKind, OperationPhase, StoredOperation};
@@ -21,11 +22,14 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::node;
 use crate::operation::{self, OperationChannel, accepted};
+use crate::wait::Trigger;
 
 /// A new operation is stored within this time, or never.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A replica that has just started, or has a new primary, gets its promotion score within this time unless it lags.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct MoveOptions {
     /// The resource, group or clone.
     name: String,
@@ -52,14 +56,22 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &MoveOptions) -> Result<Exit, F
         return pin(cluster, options, (node, options.promoted), Score::INFINITY);
     }
 
-    let view = cluster.view()?;
+    let mut view = cluster.view()?;
     view.refuse_witness()?;
-    let (mut desired, status) = (view.desired()?.clone(), view.known_status()?);
+    let desired: &Desired = view.desired()?;
     if desired.primitives_of(name).is_empty() {
         return Err(EditError::no_such_resource(name, desired.resources.iter().map(|it| &it.name)).into());
     }
-    let clone = desired.primitives_of(name).first().and_then(|first| desired.clone_of(first)).cloned();
+    let clone = desired.primitives_of(name).first().and_then(|first| desired.clone_of(first));
     let promoted: bool = options.promoted || named.is_none() && clone.is_some_and(|clone| clone.promotable);
+    let options: &mut MoveOptions = &mut options.clone();
+    if let Some(patience) = options.manner.wait.as_mut().filter(|_| promoted && !options.manner.check) {
+        let since = Instant::now();
+        view = await_replica(&cluster, name, named.as_deref(), patience.0.min(REPLICA_TIMEOUT))?;
+        patience.0 = patience.0.saturating_sub(Duration::from_secs(since.elapsed().as_secs()));
+    }
+
+    let (mut desired, status) = (view.desired()?.clone(), view.known_status()?);
     marks::forget_move(&mut desired, name, named.as_deref());
     let planner = MovePlanner { desired: &desired, status, name, promoted };
     // Where nothing moves now, only a constraint can say where the resource belongs.
@@ -87,6 +99,30 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &MoveOptions) -> Result<Exit, F
         Some(score) => pin(cluster, options, (&node, promoted), score),
         None => carry_out(cluster, options, (&node, promoted), (&desired, status)),
     }
+}
+
+/// Waits while a primary runs and no replica can take its place, or not the one on `node`. Returns the last view.
+fn await_replica(
+    cluster: &Cluster<'_>,
+    name: &str,
+    node: Option<&str>,
+    timeout: Duration,
+) -> Result<ClusterView, Failure> {
+    let (_, view) = cluster.wait_until(Trigger::Change, timeout, |view| {
+        let (mut desired, status) = (view.desired()?.clone(), view.known_status()?);
+        marks::forget_move(&mut desired, name, node);
+        let primary = MovePlanner { desired: &desired, status, name, promoted: true };
+        let replicas = MovePlanner { promoted: false, ..primary };
+        let is_waiting: bool = !primary.nodes(status).is_empty()
+            && node.map_or_else(
+                || primary.best_target().is_none(),
+                |node| !primary.can_reach(node) && replicas.can_reach(node),
+            );
+        cluster.output.progress(if is_waiting { "waiting for the replicas" } else { "" });
+        Ok(!is_waiting)
+    })?;
+    cluster.output.progress("");
+    Ok(view)
 }
 
 fn impossible(cluster: &Cluster<'_>, why: &str, name: &str) -> Exit {

@@ -37,6 +37,7 @@ pub(crate) const TESTS: &[Test] = &[
     Test { name: "postgres/mistakes", needs: PACKAGES, timeout: LONG, run: mistakes::are_survived },
     Test { name: "postgres/full_disks", needs: PACKAGES, timeout: LONG, run: full_disks },
     Test { name: "postgres/guests", needs: PACKAGES, timeout: LONG, run: guests::lose_no_write },
+    Test { name: "postgres/switch_back", needs: PACKAGES, timeout: LONG, run: switch_back },
     Test { name: "postgres/asynchronous", needs: SERIES, timeout: LONG, run: asynchronous },
     Test { name: "postgres/drill", needs: SERIES, timeout: LONG, run: drill },
     Test { name: "postgres/from_paf", needs: SERIES, timeout: LONG, run: adoption::of_paf },
@@ -316,6 +317,24 @@ fn asynchronous(ctx: &mut Ctx) -> Result<()> {
     database.cluster.lab.turn_off(replica)?;
     database.client.resumes()?;
     healed(&database.cluster, 2)?;
+    database.finish()
+}
+
+/// Each second command comes before a replica can be promoted again.
+fn switch_back(ctx: &mut Ctx) -> Result<()> {
+    let database: Database = Database::new(ctx, "")?;
+    for second in ["resource move db $primary --promoted", "resource move db", "node standby $replica"] {
+        let [primary, replica, _] = healed(&database.cluster, 3)?;
+        let script: String = format!(
+            "primary={primary} replica={replica}
+            ringbeat resource move db $replica --promoted --wait
+            ringbeat {second} --wait
+            ringbeat node unstandby $replica --wait"
+        );
+        database.after(second, 3, || database.command(primary, &script))?;
+        let last: &str = healed(&database.cluster, 3)?[0];
+        ensure!(last != replica && (last == primary || !second.contains("$primary")), "{second}: on {last}");
+    }
     database.finish()
 }
 
