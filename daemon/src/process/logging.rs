@@ -27,6 +27,7 @@ use tracing_subscriber::{EnvFilter, Registry};
 use self::file::LogFile;
 use self::swap::Slot;
 use self::syslog::{SyslogLayer, SyslogSocket};
+use crate::sys::realtime;
 
 /// Lines that wait to be written; more are lost. Each has its place in memory from the start on, 32 bytes.
 const LINES_MAX: usize = 8192;
@@ -123,6 +124,8 @@ pub(crate) fn configure(config: &LoggingConfig) -> Option<String> {
 
 impl Drop for Log {
     fn drop(&mut self) {
+        // A guard spins until its writer has taken the signal to end. In real time it would keep that thread from a shared core.
+        realtime::leave();
         *writers() = Writers::default();
     }
 }
@@ -316,5 +319,24 @@ mod tests {
             entry.starts_with(wanted) && entry.ends_with(b"peer_down node=\"n\\n2\" link=1\n"),
             "{entry:?}"
         );
+    }
+
+    #[test]
+    fn a_real_time_thread_ends_the_log_without_spinning() {
+        if !ringbeat_test_support::in_own_process() {
+            return;
+        }
+        let mut one_core = rustix::thread::CpuSet::new();
+        one_core.set(rustix::thread::sched_getcpu());
+        rustix::thread::sched_setaffinity(None, &one_core).unwrap();
+        let log = start(&LoggingConfig::default());
+        realtime::set_budget().unwrap();
+        if let Err(error) = realtime::enter(1) {
+            return ringbeat_test_support::skipped(error);
+        }
+        let began_ns = realtime::thread_cpu_ns();
+        drop(log);
+        let used_ms = (realtime::thread_cpu_ns() - began_ns) / 1_000_000;
+        assert!(used_ms < 200, "{used_ms} ms of CPU");
     }
 }
