@@ -12,6 +12,7 @@ use crate::{
 };
 
 pub(super) const TESTS: &[Test] = &[
+    Test { name: "debian13/readme", needs: NEEDS, timeout: TIMEOUT, run: readme },
     Test { name: "debian13/tutorial", needs: NEEDS, timeout: TIMEOUT, run: tutorial },
     Test { name: "debian13/dedicated_nics", needs: NEEDS, timeout: TIMEOUT, run: dedicated_nics },
     Test { name: "debian13/postgresql", needs: NEEDS, timeout: TIMEOUT, run: postgresql },
@@ -123,6 +124,20 @@ fn finish_boot(node: &Node<'_>) -> Result<()> {
         for unit in NetworkManager firewalld ssh; do systemctl is-active $unit || { systemctl status -l $unit; exit 1; }; done
         timeout 60 sh -c 'until firewall-cmd --state; do sleep 0.2; done' || { cat /var/log/firewalld; exit 1; }";
     run(node, script).map(drop)
+}
+
+fn readme(ctx: &mut Ctx) -> Result<()> {
+    let servers: Servers = Servers::boot(ctx, 1, "svc0=10.78.0")?;
+    servers.run_on_all("firewall-cmd --permanent --add-service=http; firewall-cmd --reload")?;
+    // That command runs until it is interrupted.
+    let readme: Page = Page::read("../../README.md")?.replace("n1# ringbeat mon\n", "");
+    for command in readme.steps("Install and run", NODES)? {
+        ctx.step(&servers.type_in(&command)?);
+    }
+    servers.is_ok()?;
+    let page: String = servers.run("client", "curl --silent --show-error --max-time 10 10.78.0.100")?;
+    ensure!(page.contains("nginx"), "{page}");
+    servers.0.down()
 }
 
 fn tutorial(ctx: &mut Ctx) -> Result<()> {
