@@ -169,6 +169,8 @@ fn compare(number: u64, met: &mut BTreeMap<&'static str, u64>) -> (Vec<Broken>, 
         now.for_each(|place| _ = since_ms.entry(place).or_insert(ms));
     }
     let after = service(&world);
+    // A start that waits for its turn is planned again after another has failed, and the balance may then favour another node.
+    let may_replan: bool = foretold.delay.is_some() && world.upper.story.desired[0].cluster.batch_limit > 0;
     for (name, (was_promoted, nodes)) in &before {
         let outcome = foretold.effects.iter().find(|it| it.resources.contains(name)).map(|it| &it.outcome);
         let then = after.get(name).filter(|(is_promoted, _)| is_promoted >= was_promoted);
@@ -191,6 +193,8 @@ fn compare(number: u64, met: &mut BTreeMap<&'static str, u64>) -> (Vec<Broken>, 
             Some(LossOutcome::Takeover { node, after_ms, promoted, fenced }) => {
                 let in_time =
                     after_ms.saturating_sub(60)..after_ms + AGENTS_MS + u64::from(*fenced) * DEVICE_MS;
+                let successor = then.and_then(|(_, then)| then.difference(nodes).next());
+                let node = successor.filter(|_| may_replan).unwrap_or(node);
                 let began_ms = since_ms
                     .get(&(name.clone(), *promoted, node.clone()))
                     .filter(|_| then.is_some_and(|(_, then)| then.contains(node)));
@@ -218,10 +222,11 @@ fn a_loss_has_the_effects_that_were_foretold() {
     assert!(is_short || met.len() >= outcomes, "some outcome never occurred");
 }
 
-/// A promoted service loses its lease; a watchdog ends a fencing while capacity is short; a watchdog resets a frozen node.
+/// A promoted service loses its lease; a watchdog ends a fencing while capacity is short; a watchdog resets a frozen node; a
+/// start fails while `batch_limit` holds another back.
 #[test]
 fn rare_losses_are_foretold() {
-    for number in [276, 577, 1317] {
+    for number in [276, 577, 601, 1317] {
         assert_eq!(compare(number, &mut BTreeMap::new()).0, [], "seed {number}");
     }
 }
