@@ -142,6 +142,12 @@ fn leased_primaries_keep_their_promises() {
     holds(200, random);
 }
 
+/// A second signal ends the source's daemon during a live migration.
+#[test]
+fn a_migration_without_its_source_ends_in_a_restart() {
+    holds(1, |_| random(102));
+}
+
 #[test]
 fn leased_primaries_serve_during_outages() {
     holds(200, lasting);

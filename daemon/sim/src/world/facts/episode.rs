@@ -1,6 +1,6 @@
 //! The reasons that the cluster has had to act since it was last healthy and at rest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringbeat_policy::desired::{Desired, NoQuorumPolicy};
@@ -41,6 +41,8 @@ pub(crate) struct Episode {
     pub(crate) replaced: Vec<Arc<Desired>>,
     /// The resources that have run twice.
     pub(crate) doubled: BTreeSet<String>,
+    /// By resource and source: the target of a live migration, until its last step, the stop on the source.
+    pub(crate) migrations: BTreeMap<(String, u8), u8>,
 }
 
 impl World {

@@ -73,6 +73,13 @@ impl World {
     /// An action begins.
     pub(crate) fn note_instance(&mut self, slot: u8, act: &Act) {
         let name: &String = &act.key.resource;
+        match (act.task, act.target) {
+            (Task::MigrateTo, Some(target)) => {
+                _ = self.facts.episode.migrations.insert((name.clone(), slot), target)
+            }
+            (Task::Stop, _) => _ = self.facts.episode.migrations.remove(&(name.clone(), slot)),
+            _ => {}
+        }
         match act.task {
             Task::Start | Task::MigrateTo => self.note_started(act.target.unwrap_or(slot), name),
             Task::Stop => drop(self.facts.holds.started.remove(&(name.clone(), slot))),

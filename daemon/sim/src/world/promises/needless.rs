@@ -136,7 +136,12 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let has_address = desired.resources.iter().any(|it| it.address().is_some() && names.contains(&*it.name));
     let follows_clients = (has_address || is_loose)
         && if act.fence == Fence::Lease { ports.was_any_worse } else { ports.was_any_worse_for_long };
+    // Nobody knows how much of the resource has arrived, so it is started anew.
+    let has_lost_source: bool = episode.migrations.iter().any(|((resource, source), target)| {
+        resource == name && *target == slot && episode.impaired >> source & 1 == 1
+    });
     let is_needed = is_commanded
+        || has_lost_source
         || follows_clients
         || is_loose && clients::is_checking(world) && world.reaches_clients(slot)
         || prefers_other && clients::has_started_in_outage(world)
