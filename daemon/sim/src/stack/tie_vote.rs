@@ -177,6 +177,12 @@ fn at_most_one_node_has_the_vote() {
     [both_serve, cut_while_passing].into_iter().for_each(|seed| holds(40, seed));
 }
 
+/// The holder's daemon is killed for good, and the pair has no fence device.
+#[test]
+fn what_a_dead_daemon_has_left_running_is_not_started_again() {
+    holds(1, |_| stormy(112));
+}
+
 #[test]
 fn the_peer_may_become_the_sole_survivor_later() {
     [outlived_start, outlived_database, outlived_primary].into_iter().for_each(|seed| holds(40, seed));

@@ -303,8 +303,11 @@ fn awaits_fencing(world: &World, members: u64, is_ungated: bool) -> bool {
             || world.pair().is_some() && !accepts_doubles
             || is_heard && keeps_resources(world, desired);
     }
-    let lacks_devices =
-        story.devices.fails == 1000 || world.facts.failures.devices >= desired.cluster.stonith_max_attempts;
+    let is_left_running =
+        || is_ungated && bits(lost).any(|slot| world.upper.machines[usize::from(slot)].has_ungated());
+    let lacks_devices = story.devices.fails == 1000
+        || world.facts.failures.devices >= desired.cluster.stonith_max_attempts
+        || desired.fence_devices.is_empty() && is_left_running();
     // A daemon that has started anew does not know whose watchdog was armed.
     let remembering: u64 = members
         & !world.starved()
