@@ -64,8 +64,13 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &MoveOptions) -> Result<Exit, F
     }
     let clone = desired.primitives_of(name).first().and_then(|first| desired.clone_of(first));
     let promoted: bool = options.promoted || named.is_none() && clone.is_some_and(|clone| clone.promotable);
+
+    // The wait for a replica counts against the time of `--wait`.
     let options: &mut MoveOptions = &mut options.clone();
-    if let Some(patience) = options.manner.wait.as_mut().filter(|_| promoted && !options.manner.check) {
+    if promoted
+        && !options.manner.check
+        && let Some(patience) = &mut options.manner.wait
+    {
         let since = Instant::now();
         view = await_replica(&cluster, name, named.as_deref(), patience.0.min(REPLICA_TIMEOUT))?;
         patience.0 = patience.0.saturating_sub(Duration::from_secs(since.elapsed().as_secs()));
